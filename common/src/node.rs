@@ -177,30 +177,6 @@ impl NodeDescription {
     pub const MAX_LOCAL: usize = 64;
     pub const MAX_UNREACHED: usize = 24;
 
-    /// Removes the fields that the managers of a cluster at this level could not read.
-    #[must_use]
-    pub fn for_level(mut self, level: Level) -> Self {
-        if level < Level::HAS_GUESTS {
-            self.generic = Offer::default();
-        }
-        if level < Level::PULLS_FIRST {
-            (self.routes, self.conditions) = Default::default();
-        }
-        if level < Level::ROUTING_MESH {
-            (self.supports_mesh, self.own, self.floating) = Default::default();
-        }
-        if level < Level::KNOWS_SILENCE {
-            (self.boot_id, self.unplugged) = Default::default();
-        }
-        if level < Level::JUDGES_HOSTS {
-            self.unreached.clear();
-        }
-        if level < Level::NAMES_TRANSPORTS {
-            self.unreached_only.clear();
-        }
-        self
-    }
-
     /// Whether the host can run an image that exists for these platforms. An empty list means that they are unknown, so
     /// the host may try.
     pub fn runs_any(&self, platforms: &[Platform]) -> bool {

@@ -33,11 +33,6 @@ pub fn number(text: &str) -> Option<i32> {
     Some(real_time).filter(|number| REAL_TIME.contains(number))
 }
 
-/// Whether this is a standard signal, by its usual name or its number. Hosts of every feature level know these.
-pub(crate) fn is_classic(text: &str) -> bool {
-    text.parse().is_ok_and(|n: usize| (1..=STANDARD.len()).contains(&n)) || STANDARD.contains(&name(text).as_str())
-}
-
 fn name(text: &str) -> String {
     let upper = text.to_ascii_uppercase();
     upper.strip_prefix("SIG").unwrap_or(&upper).to_owned()
@@ -50,15 +45,15 @@ mod tests {
     #[test]
     fn signals_are_read_in_all_their_spellings() {
         for (text, signal) in [("SIGTERM", 15), ("quit", 3), ("9", 9), ("SYS", 31)] {
-            assert_eq!((number(text), is_classic(text)), (Some(signal), true), "{text}");
+            assert_eq!(number(text), Some(signal), "{text}");
         }
         for (text, signal) in
             [("SIGRTMIN+3", 37), ("rtmin", 34), ("RTMAX", 64), ("SIGRTMAX-14", 50), ("37", 37), ("SIGIOT", 6)]
         {
-            assert_eq!((number(text), is_classic(text)), (Some(signal), false), "{text}");
+            assert_eq!(number(text), Some(signal), "{text}");
         }
         for text in ["", "0", "65", "-9", "SIGNO", "RTMIN+31", "RTMIN-1", "RTMAX+1", "RTMIN+", "RTMIN++3", "RTMIN3"] {
-            assert_eq!((number(text), is_classic(text)), (None, false), "{text}");
+            assert_eq!(number(text), None, "{text}");
         }
     }
 }

@@ -68,99 +68,13 @@ pub const VERSION: &str =
     if cfg!(feature = "next-level") { concat!(env!("CARGO_PKG_VERSION"), "+next") } else { env!("CARGO_PKG_VERSION") };
 
 impl Level {
-    /// What this version of Shoal knows. 0: the log as it was before there were levels. 1: checkpoints. 2: encrypted
-    /// overlays. 3: containers of other runtimes, and shared networks of containers (pods). 4: an assignment does not
-    /// show how far the start of a task has come. 5: settings of registries, platforms of images, routes and conditions of
-    /// hosts, pulls before an update stops a task, claims on data, owners of objects, failures of versions and slots, the
-    /// ends of runs, ports on one address, tasks that resume after a reboot, assignments of any size, aliases with dots,
-    /// namespaces and cores of the host, the length of histories, users, the audit, rotation of the CA, node indexes,
-    /// floating addresses, policies, and names for tasks that start. 6: slots keep their last good version, hosts prepare
-    /// for any replacement, tasks of silent hosts are unknown, leases of writers, directories of hosts as data, rights that
-    /// are judged by a command's effect, recorded owners, quotas, uploads, routes and snapshots. 7: hosts report the mounts of
-    /// tasks, data keeps its history and its owner, an address has one holder on its LAN, a port keeps its address family,
-    /// hosts can be members of overlays, slots judge hosts by results, the log has timelines, and a node is one machine. 8: a job
-    /// of a first deploy is retried while its dependency starts, a service with an inherited health check can complete, slots keep
-    /// their addresses, services have fixed ones, networks change in place, subnets avoid the hosts' surroundings, a sidecar can
-    /// fail an update, routes keep subnets with host access off the default route, a network can have IPv6 for egress alone, the log
-    /// names the files of writable copies, a release has its project, a deploy can recreate services, and a drain records the tasks
-    /// that it has listed. 9: nothing yet.
-    pub const KNOWN: Self = Self(9 + cfg!(feature = "next-level") as u32);
+    /// Whatever is new since the last release depends on this level.
+    pub const V0_5: Self = Self(9);
+    /// What this version of Shoal knows.
+    pub const KNOWN: Self = Self(Self::V0_5.0 + cfg!(feature = "next-level") as u32);
     /// The level of the last release. A cluster mixes only that release and this one, and managers serve no lower level.
+    /// Only `manager/state` knows the earlier ones, to replay their logs.
     pub const OLDEST: Self = Self(8);
-    /// The level of release 65deef2, which had no levels yet.
-    pub const FIRST: Self = Self(0);
-    pub const ENCRYPTS: Self = Self(2);
-    pub const HAS_GUESTS: Self = Self(3);
-    pub const STARTS_QUIETLY: Self = Self(4);
-    pub const PULLS_FIRST: Self = Self(5);
-    pub const KEEPS_DATA: Self = Self(5);
-    pub const HAS_OWNERS: Self = Self(5);
-    pub const KNOWS_FAILURES: Self = Self(5);
-    pub const ENDS_RUNS: Self = Self(5);
-    pub const BINDS_PORTS: Self = Self(5);
-    pub const RESUMES_TASKS: Self = Self(5);
-    pub const SHARES_SPECS: Self = Self(5);
-    pub const SHARES_HOST: Self = Self(5);
-    pub const HAS_DOTTED_ALIASES: Self = Self(5);
-    pub const LIMITS_HISTORY: Self = Self(5);
-    pub const HAS_USERS: Self = Self(5);
-    pub const ROTATES_CA: Self = Self(5);
-    pub const PROBES_PATHS: Self = Self(5);
-    pub const FORWARDS_LOGS: Self = Self(5);
-    pub const ROUTING_MESH: Self = Self(5);
-    pub const FLOATS_ADDRESSES: Self = Self(5);
-    pub const HAS_POLICIES: Self = Self(5);
-    pub const NAMES_EARLY: Self = Self(5);
-    pub const KEEPS_VERSIONS: Self = Self(6);
-    pub const PREPARES_TASKS: Self = Self(6);
-    pub const KNOWS_SILENCE: Self = Self(6);
-    pub const KNOWS_DIRECTORIES: Self = Self(6);
-    pub const SHARES_IPC: Self = Self(6);
-    pub const CONFINES_TEAMS: Self = Self(6);
-    pub const KEEPS_IMAGES: Self = Self(6);
-    pub const HAS_ROUTES: Self = Self(6);
-    pub const HAS_SNAPSHOTS: Self = Self(6);
-    pub const KNOWS_HISTORIES: Self = Self(7);
-    pub const KEEPS_OWNERS: Self = Self(7);
-    pub const KNOWS_MOUNTS: Self = Self(7);
-    pub const GUARDS_RESTORES: Self = Self(7);
-    pub const TAKES_OVER: Self = Self(7);
-    pub const KNOWS_LANS: Self = Self(7);
-    pub const KNOWS_WAYS: Self = Self(7);
-    pub const HAS_HOST_ACCESS: Self = Self(7);
-    pub const PROVES_RELEASES: Self = Self(7);
-    pub const LIMITS_ANSWERS: Self = Self(7);
-    pub const JUDGES_HOSTS: Self = Self(7);
-    pub const HAS_TIMELINES: Self = Self(7);
-    pub const KNOWS_MACHINES: Self = Self(7);
-    pub const KEEPS_LOGS: Self = Self(7);
-    pub const LISTS_RELEASES: Self = Self(7);
-    pub const RUNS_ONE_OFFS: Self = Self(7);
-    pub const NOTIFIES: Self = Self(7);
-    pub const GUARDS_CERTIFICATES: Self = Self(7);
-    pub const FOLLOWS_COMPOSE: Self = Self(7);
-    pub const HAS_ROUTE_OPTIONS: Self = Self(7);
-    pub const WATCHES_SIDECARS: Self = Self(8);
-    pub const RETRIES_FIRST_RUNS: Self = Self(8);
-    pub const COMPLETES_WITH_CHECK: Self = Self(8);
-    pub const AVOIDS_SURROUNDINGS: Self = Self(8);
-    pub const CHANGES_NETWORKS: Self = Self(8);
-    pub const KEEPS_ADDRESSES: Self = Self(8);
-    pub const KNOWS_MOVES: Self = Self(8);
-    pub const HAS_BARRIERS: Self = Self(8);
-    pub const HAS_OUTGOING_IPV6: Self = Self(8);
-    pub const NAMES_COPIES: Self = Self(8);
-    pub const MARKS_RESTARTS: Self = Self(8);
-    pub const NAMES_TRANSPORTS: Self = Self(8);
-    pub const RECORDS_DRAINS: Self = Self(8);
-    pub const KEEPS_DUTIES: Self = Self(8);
-    pub const KEEPS_PORTS: Self = Self(8);
-    pub const SKIPS_PASSES: Self = Self(8);
-
-    /// The highest level among the features that are used.
-    pub fn highest(features: impl IntoIterator<Item = (bool, Self)>) -> Self {
-        features.into_iter().filter(|(is_used, _)| *is_used).map(|(_, level)| level).max().unwrap_or(Self::FIRST)
-    }
 }
 
 impl fmt::Display for Level {

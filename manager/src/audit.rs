@@ -3,7 +3,7 @@
 //!
 //! The file needs no sync. What a crash loses is still in the state, and is copied again.
 
-use shoal_common::{Level, LogIndex, user::Actor};
+use shoal_common::{LogIndex, user::Actor};
 use shoal_rt::{Paced, clock};
 use shoal_state::{Command, Proposal, Record, RequestId, State};
 use std::{
@@ -33,9 +33,6 @@ pub(crate) async fn note(
     target: String,
     refusal: Option<String>,
 ) -> Result<(), Status> {
-    if manager.consensus.state().borrow().level < Level::HAS_USERS {
-        return Ok(());
-    }
     let cut = |text: String| text.chars().take(Record::TEXT_CHARS).collect();
     let command = Command::Note { action: action.to_owned(), target: cut(target), refusal: refusal.map(cut) };
     let proposal = Proposal { at: clock::now(), request: Some(RequestId(rand::random())), by: Some(by), command };

@@ -65,7 +65,7 @@ async fn take(manager: &Manager, index: LogIndex, then: Arc<State>) -> Option<Ch
     };
     let checkpoint = Checkpoint { index, digest };
     let command = Command::Checkpoint { node: manager.node, checkpoint: checkpoint.clone() };
-    // Skip the digest at the first feature level, where managers may word rejections differently.
+    // Nothing is logged before the raise of an old cluster.
     if command.level() <= level {
         let proposal = Proposal { by: None, at: clock::now(), request: None, command };
         match manager.consensus.propose(proposal).await {

@@ -31,7 +31,7 @@ pub(crate) async fn stop_tasks(manager: &Manager, node: NodeId, stops: Stops) ->
         Stops::Unmovable => unmovable(&state, node),
         Stops::All => stopped(&state, node, true),
     };
-    for command in commands(&state, node, &tasks) {
+    for command in commands(node, &tasks) {
         manager.consensus.propose(Proposal { by: None, at: clock::now(), request: None, command }).await?.1?;
     }
     Ok(tasks.into_iter().map(|it| pb::StoppedTask { id: it.task.id.0, name: it.task.name(), why: it.why }).collect())

@@ -1,5 +1,5 @@
 //! The hosts that joined in a history which the managers have lost. The log has no node for them, and a host that is none must
-//! not write to it, so each manager remembers who has called it. It does the same for nodes while the log's level cannot record them.
+//! not write to it, so each manager remembers who has called it.
 
 use shoal_common::NodeId;
 use std::{

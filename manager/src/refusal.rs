@@ -60,8 +60,6 @@ pub(crate) struct Denial {
     pub(crate) why: Rejection,
     /// The action and the target for the audit.
     pub(crate) deed: Option<(String, String)>,
-    /// Whether `apply` has recorded it already, as it does below level 6.
-    pub(crate) is_recorded: bool,
 }
 
 impl From<Invalid> for Refusal {
@@ -74,7 +72,7 @@ impl Refusal {
     /// The refusal of a command that is judged here, and never reaches the log.
     pub(crate) fn denied(state: &State, command: &Command, why: Rejection) -> Self {
         let deed = state.deed(command).map(|(action, target)| (action.to_owned(), target));
-        Self::Denied(Box::new(Denial { why, deed, is_recorded: false }))
+        Self::Denied(Box::new(Denial { why, deed }))
     }
 
     pub(crate) fn code(&self) -> Code {

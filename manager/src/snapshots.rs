@@ -6,7 +6,7 @@
 mod reader;
 
 use shoal_common::{
-    Level, chain,
+    chain,
     service::SnapshotPolicy,
     snapshot::{Access, Listed, Listing, PASSWORD, RepositoryName},
 };
@@ -62,7 +62,7 @@ impl Storage {
                 self.create(&repository, for_hosts.ok_or("the cluster has no repository")?).await.map_err(text)?;
                 let has_some =
                     state.snapshots.slots.iter().any(|(slot, it)| slot.service == *service && it.newest.is_some());
-                if has_some && state.level >= Level::KNOWS_HISTORIES {
+                if has_some {
                     found.extend(protection::missing(&state, service, &repository.list().await.map_err(text)?));
                 }
                 Ok(())
@@ -79,7 +79,7 @@ impl Storage {
             }
             (Upkeep::Check, _) => {
                 let (listing, mut parts) = (repository.list().await.map_err(text)?, Vec::new());
-                if let (RepositoryName::Service(service), true) = (name, state.level >= Level::KNOWS_HISTORIES) {
+                if let RepositoryName::Service(service) = name {
                     // Without a schedule nothing would replace them, so their loss has to stay a finding.
                     if state.services.named(service.as_str()).is_some_and(|it| it.spec.snapshots.interval().is_some()) {
                         found.extend(protection::missing(&state, service, &listing));
@@ -104,7 +104,7 @@ impl Storage {
 
     /// The change to propose if a later cluster has taken the repositories over.
     pub(crate) async fn find_take_over(&self, state: &State) -> Result<Option<SnapshotChange>, String> {
-        if state.level < Level::KNOWS_HISTORIES || state.snapshots.writable().is_none() {
+        if state.snapshots.writable().is_none() {
             return Ok(None);
         }
         let saved = Reader::new(&self.restic, state)?.repository(&RepositoryName::Cluster).list().await;

@@ -3,13 +3,8 @@
 //! And no assignment is too large for the limit of a message.
 
 use prost::{DecodeError, Message as _, bytes::Bytes};
-use shoal_common::Level;
-use std::collections::BTreeMap;
 
-use crate::{
-    MAX_ASSIGNMENT_BYTES,
-    pb::{AssignmentsReply, EndpointsPart, TaskAssignment, assignments_reply::Kind},
-};
+use crate::pb::{AssignmentsReply, EndpointsPart, assignments_reply::Kind};
 
 /// Endpoints that take more bytes than this travel in parts of this size.
 const PART_BYTES: usize = 16 << 10;
@@ -23,29 +18,18 @@ fn endpoints(message: &mut AssignmentsReply) -> Option<&mut Vec<Bytes>> {
     }
 }
 
-/// The host's version is too old for an assignment of this size.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct TooLarge;
-
-/// Splits a large message into smaller ones that a host at feature level `host` can read. The parts share the bytes of the
-/// endpoints instead of copying them.
-pub fn split(mut message: AssignmentsReply, host: Level) -> Result<Vec<AssignmentsReply>, TooLarge> {
+/// Splits a large message into smaller ones. The parts share the bytes of the endpoints instead of copying them.
+pub fn split(mut message: AssignmentsReply) -> Vec<AssignmentsReply> {
     let all = endpoints(&mut message).filter(|all| all.iter().map(Bytes::len).sum::<usize>() > PART_BYTES);
     let parts = all.map(std::mem::take).unwrap_or_default().into_iter().flat_map(|network| cut(network, PART_BYTES));
     let mut messages: Vec<_> = parts.map(|part| AssignmentsReply { part: Some(part), ..Default::default() }).collect();
-    if host < Level::SHARES_SPECS {
-        match &mut message.kind {
-            Some(Kind::Complete(whole)) => repeat_specs(&mut whole.tasks)?,
-            Some(Kind::Incremental(delta)) => repeat_specs(&mut delta.tasks)?,
-            None => {}
-        }
-    } else if message.encoded_len() > PIECE_BYTES {
+    if message.encoded_len() > PIECE_BYTES {
         let pieces = cut(message.encode_to_vec().into(), PIECE_BYTES);
         messages.extend(pieces.map(|piece| AssignmentsReply { piece: Some(piece), ..Default::default() }));
-        return Ok(messages);
+    } else {
+        messages.push(message);
     }
-    messages.push(message);
-    Ok(messages)
+    messages
 }
 
 fn cut(whole: Bytes, bytes: usize) -> impl Iterator<Item = EndpointsPart> {
@@ -53,22 +37,6 @@ fn cut(whole: Bytes, bytes: usize) -> impl Iterator<Item = EndpointsPart> {
         let end = whole.len().min(begin + bytes);
         EndpointsPart { content: whole.slice(begin..end), is_last: end == whole.len() }
     })
-}
-
-/// Gives each task its own copy of the container's spec. Fails before the copies can exhaust the manager's memory.
-fn repeat_specs(tasks: &mut [TaskAssignment]) -> Result<(), TooLarge> {
-    let places: BTreeMap<u64, usize> = tasks.iter().enumerate().map(|(nth, task)| (task.id, nth)).collect();
-    let mut bytes = 0;
-    for nth in 0..tasks.len() {
-        if let Some(other) = places.get(&std::mem::take(&mut tasks[nth].container_of)) {
-            tasks[nth].container = tasks[*other].container.clone();
-        }
-        bytes += tasks[nth].encoded_len();
-        if bytes > MAX_ASSIGNMENT_BYTES {
-            return Err(TooLarge);
-        }
-    }
-    Ok(())
 }
 
 /// Puts the parts of a stream together again.
@@ -105,15 +73,15 @@ impl Joined {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pb::{Assignment, AssignmentDelta, ContainerSpec};
+    use crate::{
+        MAX_ASSIGNMENT_BYTES,
+        pb::{Assignment, AssignmentDelta, ContainerSpec, TaskAssignment},
+    };
 
-    /// Tasks with a spec of 900 kB. With `shared`, only the first one spells it out.
-    fn large(tasks: u64, shared: bool) -> AssignmentsReply {
+    /// Tasks with a spec of 900 kB.
+    fn large(tasks: u64) -> AssignmentsReply {
         let container = ContainerSpec { args: vec!["x".repeat(900_000)], ..Default::default() };
-        let task = |id| match id > 1 && shared {
-            true => TaskAssignment { id, container_of: 1, ..Default::default() },
-            false => TaskAssignment { id, container: Some(container.clone()), ..Default::default() },
-        };
+        let task = |id| TaskAssignment { id, container: Some(container.clone()), ..Default::default() };
         let endpoints = vec![vec![7; PART_BYTES + 1].into()];
         let whole = Assignment { tasks: (1..=tasks).map(task).collect(), endpoints, ..Default::default() };
         AssignmentsReply { kind: Some(Kind::Complete(whole)), acknowledge: true, ..Default::default() }
@@ -126,19 +94,11 @@ mod tests {
 
     #[test]
     fn an_assignment_above_the_limit_of_a_message_arrives() {
-        let message = large(80, false);
+        let message = large(80);
         assert!(message.encoded_len() > MAX_ASSIGNMENT_BYTES);
-        let sent = split(message.clone(), Level::KNOWN).unwrap();
+        let sent = split(message.clone());
         assert!(sent.iter().all(|message| message.encoded_len() < PIECE_BYTES + 64));
         assert!(received(sent) == [message]);
-    }
-
-    #[test]
-    fn a_host_of_an_earlier_release_gets_a_spec_with_each_task_as_far_as_they_fit() {
-        let sent = split(large(3, true), Level::STARTS_QUIETLY).unwrap();
-        assert!(sent.iter().all(|message| message.piece.is_none()));
-        assert!(received(sent) == [large(3, false)]);
-        assert_eq!(split(large(50_000, true), Level::STARTS_QUIETLY).err(), Some(TooLarge));
     }
 
     #[test]
@@ -157,7 +117,7 @@ mod tests {
             let delta = AssignmentDelta { from: 7, to: 8, endpoints, ..Default::default() };
             for kind in [Kind::Complete(whole), Kind::Incremental(delta)] {
                 let message = AssignmentsReply { kind: Some(kind), acknowledge: true, ..Default::default() };
-                let sent = split(message.clone(), Level::KNOWN).unwrap();
+                let sent = split(message.clone());
                 assert_eq!(sent.len(), messages, "{sizes:?}");
                 assert!(sent.iter().all(|message| message.encoded_len() < PART_BYTES + 64));
                 let received: Vec<_> = sent.into_iter().filter_map(|message| joined.add(message).unwrap()).collect();

@@ -21,7 +21,8 @@ fn main() -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     if Upgrade::skips_a_release(&old)? {
-        return Upgrade::each_way_to_skip(&old, &new, |way, report| println!("# {way}\n{report}")).map(|()| ExitCode::SUCCESS);
+        return Upgrade::each_way_to_skip(&old, &new, |way, report| println!("# {way}\n{report}"))
+            .map(|()| ExitCode::SUCCESS);
     }
     let upgrade = Upgrade::begin(&old, &new)?;
     let show = || -> anyhow::Result<()> {

@@ -4,14 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::IpAddr, str::FromStr, time::Duration};
 
 use super::{Mount, MountSource, Tuning};
-use crate::{
-    Invalid, Level,
-    file::{FileMount, OnChange},
-    health::HealthCheck,
-    name::Labels,
-    port::NamedPort,
-    signal,
-};
+use crate::{Invalid, file::FileMount, health::HealthCheck, name::Labels, port::NamedPort};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -188,41 +181,5 @@ impl ContainerSpec {
     /// What a host needs in its store of images: the container's image, and the uploads of its sent mounts.
     pub fn images(&self) -> impl Iterator<Item = &String> {
         [&self.image].into_iter().chain(self.mounts.iter().filter_map(Mount::sent))
-    }
-
-    /// The lowest feature level at which hosts understand this spec.
-    pub fn level(&self) -> Level {
-        let Self {
-            mounts,
-            files,
-            stop_signal,
-            tuning,
-            labels,
-            // Every release knows these.
-            image: _,
-            entrypoint: _,
-            args: _,
-            env: _,
-            hostname: _,
-            workdir: _,
-            user: _,
-            stop_grace: _,
-            ports: _,
-            terminal: _,
-            dns: _,
-            extra_hosts: _,
-            privileges: _,
-            health: _,
-        } = self;
-        let on_change = files.iter().filter_map(|file| match &file.on_change {
-            OnChange::Signal(signal) => Some(signal),
-            OnChange::Restart | OnChange::Nothing => None,
-        });
-        let own = Level::highest([
-            (!files.is_empty(), Level::HAS_GUESTS),
-            (crate::setting::ONE_OFF.is_set(labels), Level::RUNS_ONE_OFFS),
-            (on_change.chain(stop_signal).any(|name| !signal::is_classic(name)), Level::PULLS_FIRST),
-        ]);
-        mounts.iter().map(Mount::level).fold(own.max(tuning.level()), Level::max)
     }
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use crate::{
-    Invalid, Level,
+    Invalid,
     directory::{self, DataKind},
     name::Labels,
     setting::SENT_FILES,
@@ -372,24 +372,6 @@ impl Mount {
         let may_be_local = self.bind.data != Some(DataKind::Shared) && !self.volume.anywhere;
         self.kept_source().or_else(|| self.directory().filter(|_| may_be_local))
     }
-
-    /// The lowest feature level at which hosts understand this mount.
-    pub(super) fn level(&self) -> Level {
-        let Self { source, bind, volume, tmpfs, target: _, read_only: _ } = self;
-        let of_source = match source {
-            MountSource::Volume(name) | MountSource::Anonymous(name) => {
-                Level::highest([(name.as_str().parse::<crate::Name>().is_err(), Level::HAS_GUESTS)])
-            }
-            MountSource::Template(_) => Level::HAS_GUESTS,
-            MountSource::Sent(_) => Level::KEEPS_IMAGES,
-            MountSource::Bind(_) | MountSource::Tmpfs => Level::FIRST,
-        };
-        of_source.max(Level::highest([
-            (!(is_default(bind) && is_default(volume) && is_default(tmpfs)), Level::HAS_GUESTS),
-            (bind.data.is_some(), Level::KNOWS_DIRECTORIES),
-            (self.merged_upload().is_some(), Level::FOLLOWS_COMPOSE),
-        ]))
-    }
 }
 
 #[cfg(test)]
@@ -453,6 +435,6 @@ mod tests {
         }
         let mut fine = volume();
         fine.volume.subpath = "a/b".to_owned();
-        assert_eq!((fine.check(), fine.level(), volume().level()), (Ok(()), Level::HAS_GUESTS, Level::FIRST));
+        assert_eq!(fine.check(), Ok(()));
     }
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use super::{LogPolicy, Resources};
-use crate::{Invalid, Level};
+use crate::Invalid;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -73,37 +73,6 @@ impl HostNamespaces {
 impl Tuning {
     pub(super) fn is_default(&self) -> bool {
         *self == Self::default()
-    }
-
-    /// The lowest feature level at which hosts understand these settings.
-    pub(super) fn level(&self) -> Level {
-        let Self {
-            apparmor,
-            log,
-            cpuset,
-            cpu_shares,
-            memory_swap_bytes,
-            host,
-            // These came with the first level that has any.
-            init: _,
-            ulimits: _,
-            sysctls: _,
-            devices: _,
-            shm_bytes: _,
-            groups: _,
-            no_new_privileges: _,
-            unconfined: _,
-            oom_score_adj: _,
-        } = self;
-        Level::highest([
-            (!self.is_default(), Level::HAS_GUESTS),
-            (apparmor.is_some(), Level::PULLS_FIRST),
-            (log.forward.is_some(), Level::FORWARDS_LOGS),
-            (
-                cpuset.is_some() || cpu_shares.is_some() || memory_swap_bytes.is_some() || !host.is_none(),
-                Level::SHARES_HOST,
-            ),
-        ])
     }
 
     /// Applies one of Docker's security options.

@@ -50,11 +50,6 @@ impl UpdatePolicy {
             false => Duration::ZERO,
         }
     }
-
-    /// Whether hosts below feature level 3 can read this policy.
-    pub fn is_basic(&self) -> bool {
-        *self == Self { parallelism: self.parallelism, delay: self.delay, ..Self::default() }
-    }
 }
 
 impl Default for UpdatePolicy {

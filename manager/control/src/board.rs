@@ -3,7 +3,7 @@
 use std::{cell::OnceCell, collections::BTreeMap};
 
 use shoal_common::{
-    Level, NodeId, ServiceId, TaskId, Timestamp,
+    NodeId, ServiceId, TaskId, Timestamp,
     node::Liveness,
     port::{PublishMode, PublishedPort},
     preparation::PreparationStatus,
@@ -87,8 +87,7 @@ pub(crate) struct TaskView<'a> {
     pub(crate) task: &'a Task,
     /// `None` while the task is pending, and after its node was removed from the cluster.
     pub(crate) node: Option<&'a Node>,
-    /// Whether the task had not ended when its node left or was removed, or before level 6, went down. The current
-    /// batch orphans it.
+    /// Whether the task had not ended when its node left or was removed. The current batch orphans it.
     pub(crate) lost: bool,
     /// Whether the task may still run on a node that is down.
     pub(crate) silent: bool,
@@ -186,8 +185,7 @@ impl<'a> Board<'a> {
     pub(crate) fn of(state: &'a State) -> Self {
         let (loads, added, promises, placed, are_most_silent) = Default::default();
         let mut board = Self { state, loads, added, promises, placed, are_most_silent, capacity_changed: false };
-        // Before level 6 a preparation cannot be cancelled, so it must keep nothing from other tasks.
-        for ((service, _), next) in state.preparations.iter().filter(|_| state.level >= Level::PREPARES_TASKS) {
+        for ((service, _), next) in state.preparations.iter() {
             let Some((service, task)) = state.services.get(service).zip(state.tasks.get(&next.old)) else { continue };
             let spec = service.spec_at(next.spec_version);
             if let Some(spec) = spec.filter(|_| !matches!(next.status, PreparationStatus::Failed(_))) {

@@ -5,7 +5,7 @@
 
 mod judge;
 
-use shoal_common::{Level, Timestamp, route::HostName};
+use shoal_common::{Timestamp, route::HostName};
 use shoal_state::{Attempts, CertificateSource, Domain, State};
 
 pub use judge::{Candidate, Flaw, Trust, Verdict, judge};
@@ -27,8 +27,8 @@ pub enum Duty {
 
 pub fn due(state: &State, now: Timestamp) -> Vec<(HostName, Duty)> {
     let sources = state.certificate_sources();
-    // Proxies answer a probe with the account's thumbprint, and the log has to count the attempts that follow.
-    let probes = state.level >= Level::GUARDS_CERTIFICATES && state.proxy.present_account().is_some();
+    // Proxies answer a probe with the account's thumbprint.
+    let probes = state.proxy.present_account().is_some();
     let duties = state.domains.iter().filter_map(|(host, domain)| {
         let duty = match sources.get(host) {
             Some(wanted) => duty(domain, wanted, probes, now),

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use shoal_common::{Level, LogIndex, TaskId, Timestamp, node::Liveness, task::TaskState};
+use shoal_common::{LogIndex, TaskId, Timestamp, node::Liveness, task::TaskState};
 use shoal_state::{Command, State, Task, TaskChange};
 
 use crate::{
@@ -42,7 +42,7 @@ impl Deadlines {
     /// changes up to the entry `sent`, and a host gets no blame for the time before that.
     pub fn overdue(&mut self, state: &State, sent: LogIndex, now: Timestamp) -> Vec<Command> {
         let (before, mut changes) = (std::mem::take(&mut self.awaited), Vec::new());
-        for task in self.changing.of(state, is_changing).filter(|_| state.level >= Level::JUDGES_HOSTS) {
+        for task in self.changing.of(state, is_changing) {
             let Some(time) = time_for(task, state).filter(|_| state.is_expendable(task)) else { continue };
             let is_as = |old: &Task| old.desired == task.desired && (task.is_stopping() || old.status == task.status);
             let (since, unsent) = match before.get(&task.id).filter(|old| is_as(&old.row)) {

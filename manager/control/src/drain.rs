@@ -4,7 +4,7 @@
 //! is left to the orchestrator, which ends it when those have gone. The log records which these are: a task that only a later
 //! change ties to the node stays, because nobody was told that it would stop.
 
-use shoal_common::{Level, NodeId, task::Slot};
+use shoal_common::{NodeId, task::Slot};
 use shoal_state::{Command, Node, State, Task, TaskChange};
 
 use crate::{draft::entries, scheduler::filter};
@@ -28,23 +28,22 @@ pub fn stopped<'a>(state: &'a State, node: &Node, force: bool) -> Vec<Stopped<'a
 }
 
 /// The commands that end these tasks, now or later. They follow the entry that drains the node.
-pub fn commands(state: &State, node: &Node, stopped: &[Stopped<'_>]) -> Vec<Command> {
+pub fn commands(node: &Node, stopped: &[Stopped<'_>]) -> Vec<Command> {
     let why = format!("{} is drained", node.description.hostname);
-    entries(stopped.iter().filter_map(|it| match it.is_last {
-        true => (state.level >= Level::RECORDS_DRAINS).then_some(TaskChange::EndWithDrain { task: it.task.id }),
-        false => Some(TaskChange::Shutdown { task: it.task.id, why: why.clone() }),
+    entries(stopped.iter().map(|it| match it.is_last {
+        true => TaskChange::EndWithDrain { task: it.task.id },
+        false => TaskChange::Shutdown { task: it.task.id, why: why.clone() },
     }))
 }
 
-/// Whether the orchestrator ends this task of a drained node without a successor, once it is not [needed](is_needed). Before
-/// level 8, the log cannot say which tasks the drain has listed.
+/// Whether the orchestrator ends this task of a drained node without a successor, once it is not [needed](is_needed).
 pub(crate) fn may_end_last(state: &State, node: &Node, task: &Task) -> bool {
-    (task.ends_with_drain || state.level < Level::RECORDS_DRAINS) && may_wait(state, node, task)
+    task.ends_with_drain && may_wait(state, node, task)
 }
 
 /// Whether this is a tied task whose end may wait for others.
 fn may_wait(state: &State, node: &Node, task: &Task) -> bool {
-    state.level >= Level::FOLLOWS_COMPOSE && is_lasting_replica(state, task) && tie(state, node, task).is_some()
+    is_lasting_replica(state, task) && tie(state, node, task).is_some()
 }
 
 /// Whether a task that is to move shares a network with this one. Its successor has to answer before it ends, and may not be

@@ -5,7 +5,7 @@
 //! are gone, so the log lets its standby take over.
 
 use shoal_common::{
-    Level, NodeId, Timestamp,
+    NodeId, Timestamp,
     finding::Code,
     node::{Availability, Liveness},
     service::Placement,
@@ -23,7 +23,6 @@ pub fn decide(state: &State, now: Timestamp) -> Option<Command> {
     state.floating.iter().find_map(|(address, floating)| {
         let mut hosts = hosts(state, *address, floating);
         if let [holder, standby] = &mut hosts[..]
-            && state.level >= Level::JUDGES_HOSTS
             && (yields(&state.nodes[&*holder], now) || state.is_stalled(&state.nodes[&*holder]))
             && !is_only_host(state, floating, *holder)
             && obstacle(state, &state.nodes[&*standby], *address).is_none()
@@ -153,9 +152,9 @@ fn hosts(state: &State, address: IpAddr, floating: &Floating) -> Vec<NodeId> {
         |node: &Node| obstacle(state, node, address).is_none() && !node.description.floating.contains(&address);
     // A host that has no carrier or shuts down stays while no other can replace it. After a restart of their switch or
     // after their boot, the hosts then take the address without waiting for a manager.
-    let is_last_resort = |node: &Node| match obstacle(state, node, address).filter(|_| position(node).is_some()) {
-        Some(Obstacle::ShuttingDown) => state.level >= Level::KEEPS_DUTIES,
-        other => other == Some(Obstacle::Unplugged),
+    let is_last_resort = |node: &Node| {
+        position(node).is_some()
+            && matches!(obstacle(state, node, address), Some(Obstacle::ShuttingDown | Obstacle::Unplugged))
     };
     // A host whose overlays are in doubt is better than none.
     let may_take = |node: &Node| {

@@ -1,6 +1,6 @@
 //! Decides when the hosts rotate the keys of their tunnels.
 
-use shoal_common::{Level, NodeId, Timestamp, node::Liveness, tunnel::Turn};
+use shoal_common::{NodeId, Timestamp, node::Liveness, tunnel::Turn};
 use shoal_state::{Command, State};
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ fn have_keys(state: &State, turn: Turn) -> bool {
         let keys = &node.description.keys;
         !keys.is_empty() && !keys.contains_key(&turn) && (node.liveness == Liveness::Ready || is_needed(state, node.id))
     };
-    state.level >= Level::ENCRYPTS && !state.nodes.values().any(is_late)
+    !state.nodes.values().any(is_late)
 }
 
 /// Standalone containers and guests are never given up, so they count only on encrypted networks. Otherwise any of them would stop
@@ -71,7 +71,6 @@ mod tests {
         let mut keys = Keys::default();
         let at = |seconds: u64| Timestamp(seconds * 1000);
         assert_eq!(keys.decide(&state, at(1_000_000)), Err(None), "no network was ever encrypted");
-        state.level = Level::KNOWN;
         let cluster = std::sync::Arc::make_mut(state.cluster.as_mut().unwrap());
         (cluster.keys.turn, cluster.keys.since) = (Turn(1), at(0));
         cluster.settings.encryption.key_life = Duration::from_secs(100);

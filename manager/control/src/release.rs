@@ -6,7 +6,7 @@ mod comparison;
 use std::time::Duration;
 
 use shoal_common::{
-    Level, Timestamp,
+    Timestamp,
     route::{Route, RouteCheck},
     service::UpdateState,
 };
@@ -22,9 +22,8 @@ pub const OLD_TASK_TIMEOUT: Duration = Duration::from_millis(7500);
 const OLD_ANSWERS_TIMEOUT: Duration = OLD_TASK_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 /// Whether the leader has to look after the service's update.
-pub fn is_followed(service: &Service, state: &State) -> bool {
-    state.level >= Level::PROVES_RELEASES
-        && service.update_under_way().is_some()
+pub fn is_followed(service: &Service) -> bool {
+    service.update_under_way().is_some()
         && (!service.spec.routes.is_empty() || service.spec.container.health.shows_within().is_some())
 }
 
@@ -40,8 +39,7 @@ fn serving<'s>(service: &'s Service, state: &'s State, are_new: bool) -> impl It
 
 /// The old tasks that can show which routes their version answers. There are none once that is on record.
 pub fn old_tasks_to_ask<'s>(service: &'s Service, state: &'s State) -> impl Iterator<Item = &'s Task> {
-    let is_open = state.level >= Level::PROVES_RELEASES
-        && forward(service).is_some_and(|update| update.answered.is_none())
+    let is_open = forward(service).is_some_and(|update| update.answered.is_none())
         && service.spec.routes.iter().any(|route| route.request().is_some());
     is_open.then(|| serving(service, state, false)).into_iter().flatten()
 }
@@ -102,8 +100,7 @@ pub(crate) fn awaits_old_answers(service: &Service, state: &State, now: Timestam
 /// How long a task must run before its slot relies on it. In an update, a health check has to pass once more at the end
 /// of the monitor time. Otherwise the task is watched until failing checks would show.
 pub(crate) fn time_to_prove(service: &Service, task: &Task, state: &State) -> Duration {
-    let is_on_trial = state.level >= Level::PROVES_RELEASES
-        && task.spec_version == service.spec_version
+    let is_on_trial = task.spec_version == service.spec_version
         && service.update_under_way().is_some()
         && !state.has_proven(service, task.slot);
     if is_on_trial { service.spec.watched_for(&service.policy()) } else { service.policy().monitor }

@@ -98,9 +98,8 @@ fn unguarded_ports(state: &State, service: &Service) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{BLUE, apply, cluster_at, create, spec};
+    use crate::fixture::{BLUE, apply, cluster, create, spec};
     use shoal_common::{
-        Level,
         network::NetworkSpec,
         port::PublishMode,
         service::{Mode, NetworkAttachment, ServiceSpec},
@@ -122,7 +121,7 @@ mod tests {
             ("blue safe", "safe", ""),
             ("blue safe", "blue", ""),
         ] {
-            let mut state = cluster_at(Level::KNOWN);
+            let mut state = cluster();
             let blue = state.networks[&BLUE].spec.clone();
             let safe = NetworkSpec { name: "safe".parse().unwrap(), encrypted: Some(true), subnets: vec![], ..blue };
             let Reply::Network(safe) = apply(&mut state, Command::CreateNetwork { spec: safe }) else { panic!() };
@@ -158,7 +157,7 @@ mod tests {
             (guarded, Publish { target: 22, ..public }, false),
             ("host=a.example,port=3000", public, false),
         ] {
-            let mut state = cluster_at(Level::KNOWN);
+            let mut state = cluster();
             let (routes, publish) = (vec![route.parse().unwrap()], vec![publish]);
             create(&mut state, ServiceSpec { routes, publish, ..spec(Mode::Global) });
             let said = said(&state, "web");

@@ -1,7 +1,7 @@
 //! The findings of `shoal doctor`: what is wrong in a cluster, or soon will be.
 
 use shoal_common::{
-    Level, NodeId, ServiceId, Timestamp, WorkloadId,
+    NodeId, ServiceId, Timestamp, WorkloadId,
     condition::Condition,
     container::{Phase, Wanted},
     finding::Code,
@@ -58,7 +58,7 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
 }
 
 pub fn findings_and_notes(it: &ClusterSnapshot, rights: Rights<'_>) -> (Vec<pb::Finding>, Vec<pb::Finding>) {
-    let are_most_silent = it.state.level >= Level::KNOWS_SILENCE && it.state.are_most_silent();
+    let are_most_silent = it.state.are_most_silent();
     let mut found = Findings { it, rights, are_most_silent, all: Vec::new() };
     found.managers();
     found.outage();

@@ -55,16 +55,6 @@ pub(crate) fn cluster() -> State {
     state
 }
 
-/// Like [`cluster`], but raised to this feature level.
-pub(crate) fn cluster_at(level: shoal_common::Level) -> State {
-    let mut state = cluster();
-    for (node, name) in [(NodeId(1), "m1"), (NodeId(2), "w2")] {
-        apply(&mut state, Command::DescribeNode { node, description: NodeDescription { level, ..description(name) } });
-    }
-    apply(&mut state, Command::RaiseLevel { level });
-    state
-}
-
 pub(crate) const BLUE: NetworkId = NetworkId(3);
 
 pub(crate) fn apply(state: &mut State, command: Command) -> Reply {

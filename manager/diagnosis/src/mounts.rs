@@ -1,7 +1,7 @@
 //! Where the writable paths of tasks lie, as their hosts have reported, and what users should know about that.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     data::{SlotName, VolumeInstanceId},
     finding::Code,
     node::Liveness,
@@ -200,8 +200,7 @@ pub fn not_in_snapshots(state: &State, spec: &ServiceSpec) -> Option<String> {
 /// Whether tasks have run, and none has a mount that a snapshot could include.
 fn has_nothing_to_save(state: &State, service: &Service) -> bool {
     let is_reported = |task: &Task| task.has_run() && (!task.mounts.is_empty() || task.spec.mounts().next().is_none());
-    state.level >= Level::KNOWS_MOUNTS
-        && state.tasks_of_service(service.id).any(is_reported)
+    state.tasks_of_service(service.id).any(is_reported)
         && reported(state, service).all(|(.., fate)| fate != Fate::InSnapshots)
         && state.snapshot_slots(service).is_empty()
 }

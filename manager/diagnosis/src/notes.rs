@@ -57,7 +57,7 @@ fn undecided(state: &State, service: &Service) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use shoal_common::{
-        Level, NodeId,
+        NodeId,
         service::{EndpointMode, Mode},
         task::{Slot, TaskState},
     };
@@ -65,12 +65,12 @@ mod tests {
     use std::net::IpAddr;
 
     use super::*;
-    use crate::fixture::{BLUE, apply, cluster_at, create, spec, start};
+    use crate::fixture::{BLUE, apply, cluster, create, spec, start};
 
     #[test]
     fn a_service_without_its_fixed_address_is_named() {
         for mode in [EndpointMode::Vip, EndpointMode::DnsRr] {
-            let (mut state, mut spec) = (cluster_at(Level::KNOWN), spec(Mode::Replicated { replicas: 1 }));
+            let (mut state, mut spec) = (cluster(), spec(Mode::Replicated { replicas: 1 }));
             let IpAddr::V4(free) = state.networks[&BLUE].pools[0].clone().take().unwrap() else { panic!() };
             (spec.endpoint_mode, spec.networks[0].fixed.v4) = (mode, Some(free));
             for (name, notes) in [("first", 0), ("second", 1)] {
@@ -89,7 +89,7 @@ mod tests {
             (RestartCondition::None, true, 0),
             (RestartCondition::OnFailure, false, 0),
         ] {
-            let (mut state, mut spec) = (cluster_at(Level::KNOWN), spec(Mode::Replicated { replicas: 1 }));
+            let (mut state, mut spec) = (cluster(), spec(Mode::Replicated { replicas: 1 }));
             spec.restart.condition = condition;
             if is_of_up {
                 setting::mark_as_of_up(&mut spec.labels);

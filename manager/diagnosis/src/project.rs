@@ -107,15 +107,15 @@ impl ProjectService<'_> {
 
 #[cfg(test)]
 mod tests {
-    use shoal_common::{Level, label, service::Mode, unnamed::UnnamedVolumes, user::Principal};
+    use shoal_common::{label, service::Mode, unnamed::UnnamedVolumes, user::Principal};
     use shoal_state::{Command, StackService, StackSpec};
 
     use super::*;
-    use crate::fixture::{apply, cluster_at, spec};
+    use crate::fixture::{apply, cluster, spec};
 
     /// `up` has made shop_web, and `stack deploy` has made bank_web.
     fn reworded(mut finding: pb::Finding) -> pb::Finding {
-        let mut state = cluster_at(Level::KNOWN);
+        let mut state = cluster();
         for (stack, unnamed) in [("shop", UnnamedVolumes::Keep), ("bank", UnnamedVolumes::Discard)] {
             let mut spec = spec(Mode::Replicated { replicas: 1 });
             (spec.name, spec.networks) = (format!("{stack}_web").parse().unwrap(), Vec::new());

@@ -16,7 +16,7 @@ use shoal_state::{Command, State, UploadChange};
 use crate::{
     ClusterSnapshot,
     findings::{findings, findings_and_notes},
-    fixture::{BLUE, apply, cluster, cluster_at, create, report, spec, start},
+    fixture::{BLUE, apply, cluster, create, report, spec, start},
     trace::{End, Evidence, Route, judge},
 };
 
@@ -248,7 +248,7 @@ fn the_hops_of_a_host_that_has_not_reported_are_never_good() {
 }
 
 fn enforcing() -> State {
-    let mut state = cluster_at(shoal_common::Level::KNOWN);
+    let mut state = cluster();
     apply(&mut state, Command::SetPolicy { network: BLUE, mode: PolicyMode::Enforce });
     state
 }
@@ -322,7 +322,7 @@ fn a_published_port_leads_to_the_target_that_the_version_of_a_task_names() {
         ServiceSpec { publish, ..spec(Mode::Replicated { replicas: 1 }) }
     };
     let after_update = |spec: ServiceSpec, port| {
-        let mut state = cluster_at(shoal_common::Level::KNOWN);
+        let mut state = cluster();
         let service = create(&mut state, publishing(9405, 8000));
         start(&mut state, service, Slot::Replica(1), 2);
         let (version, spec) = (state.services[&service].version, Box::new(ServiceSpec { forced: 1, ..spec }));
@@ -351,7 +351,7 @@ fn the_former_node_of_a_host_has_another_name_in_the_overview() {
 
 #[test]
 fn a_new_manager_has_time_to_copy_the_uploads() {
-    let mut state = cluster_at(shoal_common::Level::KNOWN);
+    let mut state = cluster();
     let config = Blob { digest: Digest([1; 32]), bytes: 1 };
     let variants = vec![Variant { platform: Some("linux/amd64".parse().unwrap()), config, layers: vec![] }];
     let (name, holders) = ("app".parse().unwrap(), [NodeId(1)].into());

@@ -2,7 +2,7 @@
 //! certificates.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     finding::Code,
     machine::{Introduction, Machine, join_key},
     node::Liveness,
@@ -68,7 +68,7 @@ impl Machines {
                 record(manager, node, MachineChange::Returned { first }).await;
             }
         }
-        match (known.recognise(caller, clock::now()), caller.machine.filter(|_| state.level >= Level::KNOWS_MACHINES)) {
+        match (known.recognise(caller, clock::now()), caller.machine) {
             (Recognition::Node, _) | (_, None) => {}
             (Recognition::Moved, Some(machine)) if !self.is_other_alive(manager, known, machine).await => {}
             (found, Some(machine)) => return Err(refuse_copy(manager, call, known, (found, machine), caller).await),
@@ -193,13 +193,11 @@ async fn check_history(
 ) -> Result<(), Status> {
     let begins = matches!(call, Call::DispatcherAssignments | Call::DispatcherReportStatus);
     // A host that is ahead of this manager proves a loss only if it is ahead of the leader too.
-    let may_be_lost = state.level >= Level::HAS_TIMELINES || position.timeline.is_some();
-    let newest = if begins && may_be_lost && position.index > state.applied { newest(manager).await } else { None };
+    let newest = if begins && position.index > state.applied { newest(manager).await } else { None };
     let is_lost = newest.as_deref().unwrap_or(state).has_lost(node.id, position, newest.is_some());
     let generation = is_lost.then_some(position.index);
     let is_known = is_lost || position.index <= state.applied;
-    let is_recorded = state.level >= Level::KNOWS_MACHINES && call == Call::DispatcherAssignments;
-    if is_recorded && is_known && node.machines.lost_generation != generation {
+    if call == Call::DispatcherAssignments && is_known && node.machines.lost_generation != generation {
         record(manager, node.id, MachineChange::LostHistory { generation }).await;
     }
     match is_lost {

@@ -196,7 +196,7 @@ impl Gate {
             return;
         }
         let denial = status.source().and_then(|source| source.downcast_ref::<Denial>());
-        if denial.is_some_and(|denial| denial.is_recorded) || !self.may_record(calling.principal) {
+        if !self.may_record(calling.principal) {
             return;
         }
         let user = manager.consensus.state().borrow().name_of(calling.principal);

@@ -2,7 +2,7 @@
 //! renewals.
 
 use shoal_common::{
-    Invalid, Level,
+    Invalid,
     proxy::ProxySettings,
     route::{HostName, split_address},
 };
@@ -45,7 +45,7 @@ pub(super) async fn register(
     let Some(directory) = settings.directory() else {
         return binding.map_or(Ok((None, None)), |id| refused(id, "no CA is set: add --acme-directory".to_owned()));
     };
-    if !change.names_acme() || state.level.max(state.known_by_all()) < Level::GUARDS_CERTIFICATES {
+    if !change.names_acme() {
         return Ok((None, None));
     }
     let registered = async { Ca::of(settings)?.register(state.proxy.account_for(settings)).await };

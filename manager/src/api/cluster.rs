@@ -1,7 +1,7 @@
 //! The cluster as a whole, and its join tokens.
 
 use data_encoding::HEXLOWER;
-use shoal_common::{Invalid, Level, UnlockKey, node::Role, proxy::ProxySettings};
+use shoal_common::{Invalid, UnlockKey, node::Role, proxy::ProxySettings};
 use shoal_proto::{convert::enumerated, pb};
 use shoal_rt::{JoinToken, token::CaDigest};
 use shoal_state::{
@@ -113,10 +113,8 @@ async fn tested_urls(manager: &Manager, asked: &pb::UpdateClusterRequest) -> Res
         }
     }
     for (hook, url) in &urls {
-        let state = manager.consensus.read().await?;
-        // At a lower level, the proposal is refused.
-        if let Some(url) = url.as_ref().filter(|_| state.level.max(state.known_by_all()) >= Level::NOTIFIES) {
-            webhook::test(&state, manager.node, *hook, url).await?;
+        if let Some(url) = url {
+            webhook::test(&*manager.consensus.read().await?, manager.node, *hook, url).await?;
         }
     }
     Ok(urls.into_iter().map(|(hook, url)| NotifyChange::SetUrl { hook, url }).collect())

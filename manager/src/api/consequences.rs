@@ -1,10 +1,6 @@
 //! Tries a change on a copy of the state, to refuse it or to warn of what it does to data, certificates and privacy.
 
-use shoal_common::{
-    Invalid, Level, Name,
-    service::{ServiceSpec, VolumeName},
-    setting::CREATE_SUBPATH,
-};
+use shoal_common::{Invalid, Name, service::VolumeName};
 use shoal_control::Consequences;
 use shoal_diagnosis::exposure;
 use shoal_rt::clock;
@@ -100,11 +96,4 @@ pub(super) async fn need_volumes(
          import', or remove 'external: true'"
     );
     Err(Invalid::because("volume", name, why).into())
-}
-
-/// Hosts of an earlier release would fail each task whose subpath does not exist yet.
-pub(super) fn check_subpaths(state: &State, spec: &ServiceSpec) -> Result<(), Invalid> {
-    let mut created = spec.mounts().filter(|it| CREATE_SUBPATH.is_on(&it.volume.labels));
-    let Some(mount) = created.next().filter(|_| state.level < Level::TAKES_OVER) else { return Ok(()) };
-    Err(Invalid::because("mount", &mount.target, "nested directories need feature level 7; upgrade all hosts first"))
 }

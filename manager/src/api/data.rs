@@ -1,7 +1,7 @@
 //! The data of slots: lists where it is, abandons it, and runs the steps of a move.
 
 use shoal_common::{
-    Invalid, Level, NodeId,
+    Invalid, NodeId,
     data::{SlotName, Storage},
     service::VolumeName,
 };
@@ -111,8 +111,7 @@ pub(super) async fn step(
     let (token, from, to) = (asked.token, NodeId(asked.from), NodeId(asked.to));
     let volumes = asked.volumes.iter().map(|name| name.parse()).collect::<Result<BTreeSet<VolumeName>, _>>()?;
     let state = caller.read(manager).await?;
-    let awaited = (state.level >= Level::PREPARES_TASKS).then_some(to);
-    let lease = |renews| DataChange::Lease { token, node: from, volumes: volumes.clone(), renews, to: awaited };
+    let lease = |renews| DataChange::Lease { token, node: from, volumes: volumes.clone(), renews, to: Some(to) };
     let change = match asked.step() {
         Step::Unspecified => return Err(Invalid::new("step", asked.step, "begin, renew, cancel or finish").into()),
         Step::Begin => {

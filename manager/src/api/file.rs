@@ -1,7 +1,7 @@
 //! Secrets and configs. The content of a secret never leaves the managers, except to hosts that run a task with it.
 
 use shoal_common::{
-    Invalid, Level, Name,
+    Invalid, Name,
     file::{Content, FileKind, FileName},
     user::Right,
 };
@@ -44,11 +44,7 @@ pub(super) async fn update(
     let Reply::File { version, services } = write(manager, caller, request, command).await? else {
         return Err(reused(request));
     };
-    // Below level 6, an update reaches the services of other stacks too.
-    let state = caller.read_here(manager);
-    let services =
-        services.into_iter().filter(|name| state.rights().sees(state.whole().object_of_service(name.as_str())));
-    Ok(pb::UpdateFileReply { version, services: services.map(Into::into).collect() })
+    Ok(pb::UpdateFileReply { version, services: services.into_iter().map(Into::into).collect() })
 }
 
 pub(super) async fn list(
@@ -133,10 +129,7 @@ pub(super) async fn remove(
 
 /// Says that the content of a removed file stays in the cluster. Whoever removes a leaked secret must know that.
 fn kept(state: &CallerState, key: &(FileKind, FileName)) -> Option<String> {
-    if !state.files.contains_key(key)
-        || state.whole().rollbacks_with(key).next().is_none()
-        || state.level < Level::KEEPS_VERSIONS
-    {
+    if !state.files.contains_key(key) || state.whole().rollbacks_with(key).next().is_none() {
         return None;
     }
     let names: Vec<&str> = state.rollbacks_with(key).map(|service| service.spec.name.as_str()).collect();

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 use shoal_common::{
-    Level, LogIndex, Timestamp,
+    LogIndex, Timestamp,
     directory::{DataKind, HostPath, HostPaths},
     policy::Allowed,
     service::{Mount, ServiceSpec},
@@ -100,7 +100,7 @@ pub(super) fn try_on(state: &mut State, command: Command, at: Timestamp) -> Resu
 fn assume_paths(state: &mut State, now: Timestamp) -> Result<BTreeSet<String>, Refusal> {
     let mounts = state.services.values().flat_map(|service| service.spec.mounts());
     let mut mounted: BTreeSet<String> = mounts.filter_map(Mount::checked_path).map(str::to_owned).collect();
-    if mounted.is_empty() || state.level < Level::KNOWS_DIRECTORIES {
+    if mounted.is_empty() {
         return Ok(BTreeSet::new());
     }
     let reports = state.nodes.values().filter_map(|node| {

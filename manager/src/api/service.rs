@@ -1,12 +1,6 @@
 //! Creates, lists, updates, rebalances and removes services.
 
-use shoal_common::{
-    Invalid, Level, LogIndex, NodeId,
-    docker_socket::DockerSocket,
-    label,
-    service::{FixedAddresses, ServiceSpec},
-    user::Right,
-};
+use shoal_common::{Invalid, LogIndex, NodeId, docker_socket::DockerSocket, label, service::ServiceSpec, user::Right};
 use shoal_control::{check_spare_capacity, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
 use shoal_state::{Command, Rejection, Reply, Service, State};
@@ -32,7 +26,6 @@ pub(super) async fn create(
         filled.iter_mut().for_each(|it| it.fill_defaults(|| None));
         let spec = Box::new(spec(state, filled, manager.node, None)?);
         let mut warnings = warnings(state, &spec, None);
-        warnings.extend(asked.spec.iter().flat_map(|it| until_upgrade(state, it)));
         let has_consequences = spec.mounts().next().is_some()
             || !spec.publish.is_empty()
             || !spec.routes.is_empty()
@@ -69,12 +62,11 @@ pub(super) async fn update(
             it.check_fixed_addresses(asked.revision, || Some(present()), id_of)?;
         }
         let spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
-        let rollback = asked.rollback && state.level >= Level::HAS_GUESTS;
+        let rollback = asked.rollback;
         if rollback && asked.revision == 0 {
             check_rollback(service, &spec)?;
         }
         let mut warnings = warnings(state, &spec, Some(&service.spec));
-        warnings.extend(asked.spec.iter().flat_map(|it| until_upgrade(state, it)));
         let command = Command::UpdateService { service: service.id, version, spec, rollback };
         warnings.extend(match rollback {
             true => consequences::warnings(state, caller, &command),
@@ -182,24 +174,6 @@ fn warnings(state: &CallerState, spec: &ServiceSpec, before: Option<&ServiceSpec
     of(spec).into_iter().filter(|warning| !known.contains(warning)).collect()
 }
 
-/// Says what [`accepted`] leaves out of a spec, because the cluster's level is too low.
-pub(super) fn until_upgrade(state: &State, asked: &pb::ServiceSpec) -> Vec<String> {
-    let is_fixed = asked.networks.iter().any(|it| !it.ip.is_empty() || !it.ip6.is_empty());
-    let automatic = (is_fixed && state.level < Level::KEEPS_ADDRESSES)
-        .then(|| format!("{} has automatic addresses, because not all hosts have this version of Shoal", asked.name));
-    opened_for_both(state, asked).into_iter().chain(automatic).collect()
-}
-
-fn opened_for_both(state: &State, asked: &pb::ServiceSpec) -> Option<String> {
-    let mut addresses = asked.publish.iter().filter_map(|it| it.host_ip.parse::<std::net::IpAddr>().ok());
-    let ip = addresses.find(|ip| ip.is_unspecified() && state.level < Level::KNOWS_WAYS)?;
-    Some(format!(
-        "the ports of {} at {ip} are open over IPv4 and IPv6, because not all hosts have this version of Shoal; deploy it \
-         again once they have",
-        asked.name
-    ))
-}
-
 /// Converts the spec, and resolves the names of its networks. `before` is the spec of the service that is updated.
 fn spec(
     state: &CallerState,
@@ -220,32 +194,15 @@ pub(super) fn accepted(
     mut spec: ServiceSpec,
     before: Option<&ServiceSpec>,
 ) -> Result<ServiceSpec, Invalid> {
-    // Clients add the platforms automatically, so they must not cause a refusal during an upgrade.
-    if state.level < Level::PULLS_FIRST {
-        spec.placement.platforms.clear();
-    } else if let Some(before) = before.filter(|before| before.container.image == spec.container.image) {
+    if let Some(before) = before.filter(|before| before.container.image == spec.container.image) {
         // The same image has the same platforms, whether or not the client knows them.
         spec.placement.platforms.clone_from(&before.placement.platforms);
-    }
-    // `up` adds these automatically too.
-    for policy in [&mut spec.update, &mut spec.rollback].into_iter().filter(|_| state.level < Level::PROVES_RELEASES) {
-        (policy.doubles, policy.waits_for_health, policy.stays_on_data) = (false, false, false);
-    }
-    // Hosts of an earlier release would take the address of a whole family for a single one.
-    for publish in spec.publish.iter_mut().filter(|_| state.level < Level::KNOWS_WAYS) {
-        publish.host_ip.take_if(|ip| ip.is_unspecified());
-    }
-    for attachment in
-        spec.networks.iter_mut().filter(|it| state.level < Level::KEEPS_ADDRESSES && !it.fixed.is_required)
-    {
-        attachment.fixed = FixedAddresses::default();
     }
     let had: Vec<_> = before.into_iter().flat_map(ServiceSpec::containers).map(|container| &container.labels).collect();
     spec.containers().try_for_each(|container| label::refuse_reserved(&container.labels, &had))?;
     limits::check_size(state, &spec, before)?;
     schedule::check(&spec)?;
     volume::check(state, &spec, before)?;
-    consequences::check_subpaths(state, &spec)?;
     placement::check(state, &spec, before)?;
     check_spare_capacity(state, &spec)?;
     Ok(spec)

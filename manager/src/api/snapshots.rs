@@ -5,7 +5,7 @@ mod restore;
 
 use futures::{StreamExt as _, stream};
 use shoal_common::{
-    Invalid, Level, Name,
+    Invalid, Name,
     data::SlotName,
     file::Content,
     snapshot::{Access, Listing, RepositoryName},
@@ -136,11 +136,6 @@ impl snapshots_server::Snapshots for Snapshots {
         let asked = asked.into_inner();
         let id = request(&asked.request_id, asking.caller, Call::SnapshotsSetUpSnapshots, &asked).map_err(refused)?;
         let access: Access = asked.access.unwrap_or_default().try_into().map_err(refused)?;
-        if asking.state.level < Level::HAS_SNAPSHOTS {
-            return Err(Status::failed_precondition(
-                "snapshots need this version of Shoal on all hosts: see 'shoal node ls'",
-            ));
-        }
         let cluster = asking.state.cluster_id().to_owned();
         if asked.must_exist {
             let opened = self.restic.repository(access.of(&RepositoryName::Cluster)).open().await;
@@ -149,7 +144,6 @@ impl snapshots_server::Snapshots for Snapshots {
         let saved = self.prepare(&access, &cluster).await?;
         let location = succession::judge_setup(asking.state.whole(), &access, &saved, asked.take_over);
         let location = location.map_err(Status::failed_precondition)?;
-        let location = location.filter(|_| asking.state.level >= Level::KNOWS_HISTORIES);
         let moved = warnings::of_move(&facts.state, &access).filter(|_| location.is_none());
         let warnings = warnings::of_setup(&facts).into_iter().chain(moved).collect();
         let change = SnapshotChange::SetUp { access, seed: Content(rand::random::<[u8; 32]>().into()), location };

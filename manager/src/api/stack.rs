@@ -38,12 +38,10 @@ pub(super) async fn deploy(
     let request = request(&asked.request_id, caller, Call::ControlDeployStack, &asked)?;
     let state = caller.read(manager).await?;
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
-    // Below this level, all stacks keep their volumes without a name.
-    let unnamed = asked.unnamed_volumes().filter(|_| state.level >= shoal_common::Level::KNOWS_MOUNTS);
-    let commit = commit(&asked.commit)?.filter(|_| state.level >= shoal_common::Level::LISTS_RELEASES);
+    let unnamed = asked.unnamed_volumes();
+    let commit = commit(&asked.commit)?;
     let needed = asked.needed_volumes.clone();
     let omitted = std::mem::take(&mut asked.omitted_services).into_iter().collect();
-    let opened = Vec::from_iter(asked.services.iter().flat_map(|it| service::until_upgrade(&state, it)));
     for it in &mut asked.services {
         let present = state.find_service(&it.name);
         let present = || present.map(|service| service.spec.clone().into());
@@ -65,7 +63,6 @@ pub(super) async fn deploy(
         .chain(of_snapshots)
         .chain(of_policies)
         .chain(of_names)
-        .chain(opened)
         .collect();
     let command = Command::DeployStack { name, spec, prune, unnamed, commit };
     consequences::need_volumes(manager, caller, &command, &needed).await?;
@@ -266,16 +263,14 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
         Ok((own.ok_or_else(|| Invalid::new("policies", name, "a network of the stack"))?.name.clone(), mode.parse()?))
     };
     let policies = asked.policies.into_iter().map(policy).collect::<Result<_, Invalid>>()?;
-    let is_partial = asked.is_partial && !asked.prune && state.level >= shoal_common::Level::LISTS_RELEASES;
-    // `up` adds these automatically, so they must not cause a refusal during an upgrade.
+    let is_partial = asked.is_partial && !asked.prune;
     let is_deployed = |name: &&String| services.iter().any(|it| it.spec.name.as_str() == *name);
-    let retried = asked.retried_jobs.iter().filter(|_| state.level >= shoal_common::Level::RETRIES_FIRST_RUNS);
+    let retried = asked.retried_jobs.iter();
     let retried = retried.filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
     let recreated = asked.recreated.iter().filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
     let renewed = asked.renewed.iter().filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
-    let names_copies = state.level >= shoal_common::Level::NAMES_COPIES;
-    let copies = asked.copies.into_iter().filter(|_| names_copies).map(sent).collect::<Result<_, _>>()?;
-    let project = asked.project.filter(|_| names_copies).map(TryInto::try_into).transpose()?;
+    let copies = asked.copies.into_iter().map(sent).collect::<Result<_, _>>()?;
+    let project = asked.project.map(TryInto::try_into).transpose()?;
     Ok(StackSpec {
         networks,
         files,

@@ -3,7 +3,7 @@
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use sha2::{Digest as _, Sha256};
 use shoal_common::{
-    Invalid, Level, Reference,
+    Invalid, Reference,
     upload::{Blob, CONFIG_MAX_BYTES, Config, Digest, MAX_LAYERS, MAX_PLATFORMS, Variant},
     user::Principal,
 };
@@ -80,10 +80,6 @@ fn name(state: &CallerState, image: &str) -> Result<Reference, Refusal> {
     let name: Reference = image.parse()?;
     if name.digest().is_some() {
         return Err(Invalid::new("image", image, "a name without a digest").into());
-    }
-    if state.level < Level::KEEPS_IMAGES {
-        let why = format!("uploads need feature level {}: upgrade all hosts first", Level::KEEPS_IMAGES);
-        return Err(Invalid::because("image", image, why).into());
     }
     let (variants, holders) = Default::default();
     let change = UploadChange::Add { name: name.clone(), is_unnamed: false, stack: None, variants, holders };

@@ -2,7 +2,7 @@
 
 use sha2::{Digest as _, Sha256};
 use shoal_common::{
-    Invalid, Level,
+    Invalid,
     node::Role,
     user::{Principal, Right},
 };
@@ -24,17 +24,15 @@ pub(super) async fn write(
     command: Command,
 ) -> Result<Reply, Refusal> {
     let here = caller.read_here(manager);
-    let by = (here.whole().level >= Level::HAS_USERS).then_some(caller.actor);
     // Only a user can be refused for lack of a grant, so only a user's command is described in advance.
     let deed = (!here.rights().has(Right::Admin, Object::All)).then(|| here.whole().deed(&command)).flatten();
     let deed = deed.map(|(action, target)| (action.to_owned(), target));
-    let is_recorded = here.whole().records_refusals();
     // Holding on to a state would make `apply` copy the rows that it changes.
     drop(here);
-    let proposal = Proposal { by, at: clock::now(), request: Some(request), command };
+    let proposal = Proposal { by: Some(caller.actor), at: clock::now(), request: Some(request), command };
     match manager.consensus.propose(proposal).await?.1 {
         Ok(reply) => Ok(reply),
-        Err(why) if why.is_denial() => Err(Refusal::Denied(Box::new(Denial { why, deed, is_recorded }))),
+        Err(why) if why.is_denial() => Err(Refusal::Denied(Box::new(Denial { why, deed }))),
         Err(why) => Err(caller.read_here(manager).redact_rejection(why).into()),
     }
 }

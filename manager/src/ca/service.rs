@@ -113,7 +113,6 @@ impl CertificateAuthority for Authority {
         if role == Role::Manager || claims::is_unproven(from.ip(), &description) {
             reach(description.control_addr).await?;
         }
-        let description = description.for_level(state.level);
         let command = Command::RegisterNode { role, description, public_key_sha256 };
         let Reply::Node(node) = propose_once(&manager, command).await? else {
             return Err(Status::internal("the registration of the host did not return a node"));

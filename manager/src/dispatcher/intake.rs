@@ -1,7 +1,7 @@
 //! Limits the status reports of a node. It may report only on its own workloads, with a limited number of rows, and one
 //! message at a time.
 
-use shoal_common::{Level, NodeId, directory::HostPaths, inventory::Inventory, lan::LanReport, task::TaskStatus};
+use shoal_common::{NodeId, directory::HostPaths, inventory::Inventory, lan::LanReport, task::TaskStatus};
 use shoal_proto::{
     convert::{self, RunReport},
     pb,
@@ -15,8 +15,7 @@ use std::{
 };
 use tonic::Status;
 
-/// How many rows one message may have for tasks, containers and preparations together. An agent sends at most 256, or before
-/// feature level 4 that many of each kind.
+/// How many rows one message may have for tasks, containers and preparations together. An agent sends at most 256.
 const ROWS: usize = 512;
 /// A node may send a burst of messages, as when it starts, and then ten a second. A row contains only the latest status
 /// of a task, so reports do not pile up on a host that has to wait.
@@ -191,7 +190,7 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
 fn new_paths(state: &State, node: NodeId, mut paths: HostPaths) -> Option<PathsReport> {
     let known = state.paths.get(&node).map(Arc::as_ref);
     let is_known = |paths: &HostPaths| known.map_or(paths.is_empty(), |known| known == paths);
-    if state.level < Level::KNOWS_DIRECTORIES || is_known(&paths) {
+    if is_known(&paths) {
         return None;
     }
     let mounts = state.services.values().flat_map(|service| service.specs()).flat_map(|spec| spec.mounts());

@@ -28,7 +28,7 @@ use futures::{
     stream::{self, BoxStream},
 };
 use shoal_common::{
-    Invalid, Level, LogIndex, NodeId, TaskId,
+    Invalid, LogIndex, NodeId, TaskId,
     node::{Availability, Liveness, NodeDescription, Role},
 };
 use shoal_proto::{
@@ -41,7 +41,6 @@ use shoal_proto::{
 use shoal_rt::{Boxed, Tasks, tasks};
 use shoal_state::{Command, Node, State};
 use std::{
-    convert::Infallible,
     net::SocketAddr,
     sync::{Arc, Mutex, PoisonError, Weak},
     time::Duration,
@@ -74,9 +73,7 @@ pub use heard::Heard;
 
 /// How long a pull waits for the newest state.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-/// How often a stream checks the feature level. It polls, because thousands of streams must not wake at each log entry.
-const LEVEL_CHECK: Duration = Duration::from_secs(5);
-/// How long a call rests when the leader cannot log what it brings. A host before 0.4 ends its session after four refused reports.
+/// How long a call rests when the leader cannot log what it brings.
 const STALL_PAUSE: Duration = Duration::from_secs(2);
 /// How long the renewal of leases waits for the log. The host waits 5 s for the whole call.
 const ACCEPT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -154,36 +151,24 @@ impl Dispatcher for Dispatch {
         // retries.
         self.heartbeats.alive(&manager, node)?;
         if let Some(OfLostHistory(refusal)) = lost {
-            if manager.consensus.state().borrow().level < Level::KNOWS_MACHINES {
-                self.handle.lost_hosts().note(node, description.control_addr.ip());
-            }
             return Err(refusal);
         }
         let state = manager.consensus.state().borrow().clone();
         state.admits(&description).map_err(refused)?;
-        let knows = description.level;
-        if knows == Level::FIRST {
-            // The host's older version would misread the endpoints in its assignment.
-            return Err(Status::failed_precondition("the managers run a newer version of Shoal: install it here too"));
-        }
         let (tx, rx) = mpsc::channel(assignments::UNREAD);
         let (handle, open, feed) = (self.handle.clone(), self.streams.open(node, from), self.feed(&manager));
         let held = AssignmentVersion { generation: LogIndex(r.have_generation), digest: r.have_digest };
-        let (sent, level) = (DeltaEncoder::new(held, state.applied).with_patches(r.takes_patches), state.level);
+        let sent = DeltaEncoder::new(held, state.applied).with_patches(r.takes_patches);
         tasks::detached("assignments of one agent", async move {
-            let conditions = stale::conditions(manager.consensus.state(), node, description.conditions.clone());
+            let conditions = stale::conditions(manager.consensus.state(), node, description.conditions);
             tokio::select! {
                 () = conditions => {}
                 () = assignments::send(open, machine, sent, feed, handle.vacated(), tx) => {}
-                never = describe_at_its_level(manager, node, from, description, level) => match never {},
             }
         });
-        let too_large = |_| Status::out_of_range("the assignment of this host is too large for its version of Shoal");
-        let messages = ReceiverStream::new(rx).flat_map(move |message| {
-            match message.and_then(|message| parts::split(message, knows).map_err(too_large)) {
-                Ok(parts) => stream::iter(parts.into_iter().map(Ok)).left_stream(),
-                Err(status) => stream::iter([Err(status)]).right_stream(),
-            }
+        let messages = ReceiverStream::new(rx).flat_map(|message| match message {
+            Ok(message) => stream::iter(parts::split(message).into_iter().map(Ok)).left_stream(),
+            Err(status) => stream::iter([Err(status)]).right_stream(),
         });
         Ok(Response::new(messages.boxed()))
     }
@@ -395,10 +380,7 @@ impl Dispatcher for Dispatch {
     ) -> Result<Response<pb::AnnounceRestartReply>, Status> {
         let manager = self.handle.manager()?;
         let node = peer::node(&request)?.node;
-        let level = manager.consensus.state().borrow().level;
-        if level >= Level::KNOWS_SILENCE {
-            propose(&manager, Command::AnnounceRestart { node }).await?;
-        }
+        propose(&manager, Command::AnnounceRestart { node }).await?;
         Ok(Response::new(pb::AnnounceRestartReply {}))
     }
 
@@ -455,26 +437,6 @@ async fn forget(manager: &Manager, node: NodeId) -> Result<Response<pb::Departur
     Ok(Response::new(pb::DepartureReply {}))
 }
 
-/// During an upgrade, the log cannot hold all fields of a description yet. This logs the description again once the
-/// cluster's feature level has risen above `level`.
-async fn describe_at_its_level(
-    manager: Manager,
-    node: NodeId,
-    from: SocketAddr,
-    description: NodeDescription,
-    level: Level,
-) -> Infallible {
-    if description.clone().for_level(level) != description {
-        let mut states = manager.consensus.state();
-        while states.borrow_and_update().level < description.level && states.has_changed().is_ok() {
-            sleep(LEVEL_CHECK).await;
-        }
-        // If this fails, the host's next session sends the description again.
-        let _ = describe(&manager, node, from, description).await;
-    }
-    std::future::pending().await
-}
-
 /// Updates the node's description in the state. That also ends a restart that the node has announced.
 async fn describe(
     manager: &Manager,
@@ -482,7 +444,6 @@ async fn describe(
     from: SocketAddr,
     description: NodeDescription,
 ) -> Result<(), Status> {
-    let description = description.for_level(manager.consensus.state().borrow().level);
     let known = |state: &State| state.nodes.get(&node).map(|n| n.description == description && n.restarts.is_none());
     let mut same = known(&manager.consensus.state().borrow());
     if same.is_none() {

@@ -4,7 +4,7 @@
 //! example when a quorum returns. The stream is then ended, so that the host reports its current conditions. Proposing
 //! them again from here would let an abandoned session overwrite the host's current one.
 
-use shoal_common::{Level, NodeId, condition::Condition};
+use shoal_common::{NodeId, condition::Condition};
 use shoal_state::State;
 use std::{sync::Arc, time::Duration};
 use tokio::{sync::watch, time::sleep};
@@ -16,10 +16,7 @@ const CHECKS: u32 = 3;
 
 /// Returns when the reported and the stored conditions have differed for [`CHECKS`] checks.
 pub(super) async fn conditions(states: watch::Receiver<Arc<State>>, node: NodeId, reported: Vec<Condition>) {
-    let differ = |state: &State| {
-        state.level >= Level::PULLS_FIRST
-            && state.nodes.get(&node).is_some_and(|it| it.description.conditions != reported)
-    };
+    let differ = |state: &State| state.nodes.get(&node).is_some_and(|it| it.description.conditions != reported);
     let mut differing = 0;
     while differing < CHECKS {
         sleep(CHECK).await;
@@ -35,8 +32,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_session_ends_if_the_state_keeps_other_conditions() {
-        let mut state = crate::fixture::cluster();
-        state.level = Level::KNOWN;
+        let state = crate::fixture::cluster();
         let (_sender, states) = watch::channel(Arc::new(state));
         let ends = |reported| timeout(CHECK * 100, conditions(states.clone(), NodeId(2), reported));
         assert!(ends(Vec::new()).await.is_err());

@@ -33,11 +33,11 @@ const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// One update, or the creation of a service with pending routes: the service, its version and the beginning.
 type Key = (ServiceId, LogIndex, Timestamp);
 
-fn key(service: &Service, state: &State) -> Option<Key> {
+fn key(service: &Service) -> Option<Key> {
     if release::lacks_precedents(service) {
         return Some((service.id, service.spec_version, service.created));
     }
-    let update = service.update.as_ref().filter(|_| release::is_followed(service, state))?;
+    let update = service.update.as_ref().filter(|_| release::is_followed(service))?;
     Some((service.id, service.spec_version, update.started))
 }
 
@@ -45,7 +45,7 @@ pub(super) async fn run(manager: Manager) {
     let (mut states, mut followed, mut work) = (manager.consensus.state(), BTreeSet::new(), FuturesUnordered::new());
     loop {
         let state = states.borrow_and_update().clone();
-        for key in state.services.values().filter_map(|service| key(service, &state)) {
+        for key in state.services.values().filter_map(key) {
             if followed.insert(key) {
                 work.push(Followed { manager: &manager, key }.run());
             }
@@ -78,7 +78,7 @@ impl Followed<'_> {
     /// The newest state, while the update is under way.
     fn now(self) -> Option<(State, Service)> {
         let state = State::clone(&self.manager.consensus.state().borrow());
-        let service = state.services.get(&self.key.0).filter(|service| key(service, &state) == Some(self.key))?.clone();
+        let service = state.services.get(&self.key.0).filter(|service| key(service) == Some(self.key))?.clone();
         Some((state, service))
     }
 

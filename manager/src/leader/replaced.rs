@@ -2,7 +2,7 @@
 //! that has joined at their address does.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     node::{Liveness, Role},
 };
 use shoal_state::{Command, MachineChange, Node, State};
@@ -36,7 +36,7 @@ fn candidates(state: &State) -> Vec<(NodeId, NodeId, SocketAddr)> {
             && (node.machines.replaced_by.is_none() || node.role == Role::Manager)
     };
     let mut down = Vec::from_iter(state.nodes.values().filter(is_open));
-    if down.is_empty() || state.level < Level::KNOWS_MACHINES {
+    if down.is_empty() {
         return Vec::new();
     }
     down.sort_by_key(|node| node.role != Role::Manager);

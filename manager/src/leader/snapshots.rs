@@ -1,6 +1,6 @@
 //! Gives hosts their orders for snapshots, and looks after the repositories.
 
-use shoal_common::{Level, snapshot::TEXT_MAX_BYTES, text};
+use shoal_common::{snapshot::TEXT_MAX_BYTES, text};
 use shoal_control::snapshots::{
     catalog::Catalog,
     choice::{Occasion, choose},
@@ -55,11 +55,10 @@ pub(super) async fn order(manager: Manager, storage: Storage) {
 async fn give_orders(manager: &Manager, losses: &Notify, takes: &Notify, looked: &watch::Sender<Option<Instant>>) {
     let (mut states, mut backoff) = (Paced::new(manager.consensus.state(), 2 * PAUSE), retry());
     while let Some(state) = next(&mut states).await {
-        let knows_histories = state.level >= Level::KNOWS_HISTORIES;
         let may_write = looked.borrow().is_some_and(|at| at.elapsed() < TAKE_OVER_NOTICE);
         for change in spawn_blocking(move || decide(&state, clock::now())).await.unwrap_or_default() {
             match change {
-                SnapshotChange::Fetch { cause: Cause::Loss, .. } if knows_histories => losses.notify_waiters(),
+                SnapshotChange::Fetch { cause: Cause::Loss, .. } => losses.notify_waiters(),
                 SnapshotChange::Take { .. } if !may_write => takes.notify_waiters(),
                 change => {
                     if !propose(manager, change.into()).await {

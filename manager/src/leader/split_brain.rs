@@ -3,7 +3,7 @@
 //!
 //! Only a manager without any host of its own stops, and only for one that has some. So two never stop each other.
 
-use shoal_common::{Level, node::Liveness};
+use shoal_common::node::Liveness;
 use shoal_proto::pb::{IdentifyRequest, node_peers_client::NodePeersClient};
 use shoal_rt::{Backoff, Expect};
 use shoal_state::{Node, State};
@@ -41,7 +41,7 @@ pub(super) async fn run(manager: Manager, handle: ManagerHandle) {
 
 fn is_deserted(manager: &Manager, state: &State) -> bool {
     let is_away = |node: &Node| node.id == manager.node || node.liveness == Liveness::Down;
-    state.level >= Level::HAS_TIMELINES && state.managers().count() == 1 && state.nodes.values().all(is_away)
+    state.managers().count() == 1 && state.nodes.values().all(is_away)
 }
 
 /// A worker's word is not enough, so the manager that it names has to confirm the other history.

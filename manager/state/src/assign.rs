@@ -24,11 +24,14 @@ use std::{
     sync::Arc,
 };
 
-use crate::state::{Container, Guest, Network, Node, Service, State, Task};
+use crate::{
+    migration,
+    state::{Container, Guest, Network, Node, Service, State, Task},
+};
 
 /// The hostname and the labels that a host gets for templates. Hosts of an earlier level could not store them.
 pub(crate) fn for_templates<'n>(state: &State, node: &'n Node) -> Option<(&'n String, &'n Labels)> {
-    (state.level >= Level::HAS_GUESTS).then_some((&node.description.hostname, &node.labels))
+    (state.level >= migration::HAS_GUESTS).then_some((&node.description.hostname, &node.labels))
 }
 
 /// The host's tunnel endpoint, or `None` if it has no keys.
@@ -202,7 +205,7 @@ fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
         early: false,
         keeps_name: false,
         is_host: false,
-        may_filter: state.level >= Level::PROBES_PATHS,
+        may_filter: state.level >= migration::PROBES_PATHS,
         owner: None,
     })
 }
@@ -225,9 +228,9 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
             .collect(),
         serving: state.leads_clients_to(task),
         early: task.spec.resolve_early && task.is_live() && !task.gets_traffic(),
-        keeps_name: state.level >= Level::JUDGES_HOSTS && task.keeps_name(),
+        keeps_name: state.level >= migration::JUDGES_HOSTS && task.keeps_name(),
         is_host: false,
-        may_filter: state.level >= Level::PROBES_PATHS
+        may_filter: state.level >= migration::PROBES_PATHS
             && (task.spec.container.may_filter() || task.spec.sidecars.iter().any(|s| s.container.may_filter())),
         owner: state.owner_of_task(task).cloned(),
     })
@@ -251,7 +254,7 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
         keeps_name: false,
         is_host: false,
         // The containers of a pod may set up a firewall in its network stack.
-        may_filter: state.level >= Level::PROBES_PATHS
+        may_filter: state.level >= migration::PROBES_PATHS
             && (container.spec.container.may_filter() || container.spec.kind == shoal_common::container::Kind::Pod),
         owner: container.owner.clone(),
     })
@@ -292,7 +295,7 @@ pub(crate) fn on_network(state: &State, service: &Service, network: NetworkId) -
             PolicyMode::Open | PolicyMode::Learn => Allowed::default(),
         },
         is_removed: state.removed.contains_key(&service.id),
-        resolves_to_self: state.level >= Level::FOLLOWS_COMPOSE && RESOLVE_SELF.is_on(&service.spec.labels),
+        resolves_to_self: state.level >= migration::FOLLOWS_COMPOSE && RESOLVE_SELF.is_on(&service.spec.labels),
         owner: service.owner.clone(),
     }
 }
@@ -358,7 +361,7 @@ pub(crate) fn proxy(state: &State) -> Option<ProxyAssignment> {
 
 fn encrypts_mesh(state: &State, networks: impl Iterator<Item = NetworkId>) -> bool {
     let mut networks = networks.filter_map(|id| state.networks.get(&id));
-    state.level >= Level::ROUTING_MESH && networks.any(|network| network.spec.is_encrypted())
+    state.level >= migration::ROUTING_MESH && networks.any(|network| network.spec.is_encrypted())
 }
 
 /// The addresses that the kernel of a host in the routing mesh treats as local.
@@ -401,7 +404,7 @@ fn with_things(task: &Task) -> Arc<ContainerSpec> {
 
 /// The state of a task in the assignment of its host.
 pub(crate) fn known(level: Level, task: &Task) -> TaskState {
-    if level >= Level::STARTS_QUIETLY { task.status.state.for_host() } else { task.status.state }
+    if level >= migration::STARTS_QUIETLY { task.status.state.for_host() } else { task.status.state }
 }
 
 pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {

@@ -5,7 +5,7 @@
 //! content.
 
 use shoal_common::{
-    Level, WorkloadId,
+    WorkloadId,
     user::{Actor, KeyDigest, Origin, Principal},
 };
 use std::{fmt::Display, sync::Arc};
@@ -15,6 +15,7 @@ use crate::{
         CaStep, Command, DataChange, Entry, Location, NotifyChange, RouteChange, SnapshotChange, TaskChange,
         UploadChange, UserChange,
     },
+    migration,
     reply::{Outcome, Rejection},
     state::{Record, State},
 };
@@ -49,8 +50,8 @@ impl State {
 
     /// Whether `apply` itself records a command that it refuses for lack of a grant. From level 6 on, the manager that
     /// took the call does, so that one limit covers all refusals.
-    pub fn records_refusals(&self) -> bool {
-        self.level < Level::CONFINES_TEAMS
+    fn records_refusals(&self) -> bool {
+        self.level < migration::CONFINES_TEAMS
     }
 
     pub(crate) fn keep_record(&mut self, record: Arc<Record>) {

@@ -4,7 +4,7 @@
 //! two projections differ. So no kind of change can be forgotten, and the streams of other nodes do nothing.
 
 use shoal_common::{
-    Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId,
+    LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId,
     assignment::EndpointAssignment,
     network::{Driver, NetworkSpec},
     node::Role,
@@ -13,6 +13,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     assign::{self, container_assignment, for_templates, ingress_host, known, on_network, task_assignment, tunnel},
+    migration,
     state::{
         Claim, Container, Network, Node, Service, State, Task,
         derived::{NetworkChanges, Visible},
@@ -233,8 +234,9 @@ impl State {
         touched.all |= timeline(before) != timeline(self);
         let port = |state: &State| state.cluster.as_ref().map(|cluster| cluster.settings.data_path_port);
         touched.all |= port(before) != port(self);
-        touched.all |=
-            [Level::HAS_GUESTS, Level::KNOWS_MOUNTS].iter().any(|it| (before.level >= *it) != (self.level >= *it));
+        touched.all |= [migration::HAS_GUESTS, migration::KNOWS_MOUNTS]
+            .iter()
+            .any(|it| (before.level >= *it) != (self.level >= *it));
         if before.level != self.level {
             let shown_otherwise = |task: &&Arc<Task>| known(before.level, task) != known(self.level, task);
             touched.nodes.extend(self.tasks.values().filter(shown_otherwise).filter_map(|task| task.node));

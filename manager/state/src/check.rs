@@ -1,6 +1,6 @@
 //! The state's invariants as a function: redundant data agrees, and nothing has two holders.
 
-use shoal_common::{Level, Name, NetworkId, NodeId, ServiceId, WorkloadId, network::Driver, task::Slot};
+use shoal_common::{Name, NetworkId, NodeId, ServiceId, WorkloadId, network::Driver, task::Slot};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Debug,
@@ -15,6 +15,7 @@ use crate::{
         lan::{Holder, Lan},
         macs::has_other_mac,
     },
+    migration,
     pool::overlap,
     state::{Network, Notifications, Reservations, State, Task, derived::Visible},
 };
@@ -260,7 +261,7 @@ fn reservations(state: &State, found: &mut Vec<String>) {
 /// No address or MAC address has two holders where its packets are delivered. A host may report an address that a
 /// container has, and an earlier level may have doubled one: those are findings.
 fn lans(state: &State, found: &mut Vec<String>) {
-    if state.level < Level::KNOWS_LANS {
+    if state.level < migration::KNOWS_LANS {
         return;
     }
     let others = state.endpoints().filter(|(_, it)| has_other_mac(it)).map(|(_, it)| (it.mac, it.network));
@@ -421,7 +422,7 @@ fn indexes(state: &State, found: &mut Vec<String>) {
     found.extend(
         orphans.map(|(service, slot)| format!("slot {slot} of {service} has a preparation, and its service is gone")),
     );
-    let stopping = tasks().filter(|task| state.level >= Level::KNOWS_SILENCE && task.is_stopping());
+    let stopping = tasks().filter(|task| state.level >= migration::KNOWS_SILENCE && task.is_stopping());
     agree("stopping tasks", &stopping.map(|task| (task.slot_name(), task.id)).collect(), state.stopping.iter(), found);
     for id in state.removed.keys().filter(|id| !state.tasks_of_service(**id).any(Task::is_stopping)) {
         found.push(format!("{id} is kept after its removal, and none of its tasks is stopping"));

@@ -80,7 +80,7 @@ pub struct Proposal {
     pub at: Timestamp,
     /// Set if the client may retry: a repeated request gets the first answer again and changes nothing.
     pub request: Option<RequestId>,
-    /// Who requested the command. `None`: Shoal itself did, or the cluster is below [`Level::HAS_USERS`].
+    /// Who requested the command. `None`: Shoal itself did, or the cluster is below level 5.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<Actor>,
     pub command: Command,

@@ -13,18 +13,18 @@
 //!   binary.
 //! - A new field of an assignment is empty, and not encoded, until the level is raised. So no host ignores one.
 //! - A level is never lowered. A host that does not know it cannot join, and gets no assignments ([`State::admits`]).
+//! - Below [`Level::OLDEST`], nothing is logged but the raise to it (`migration.rs`).
 
 use shoal_common::{
-    Alias, Level,
-    container::{Kind, RunSpec},
+    Level,
+    container::RunSpec,
     network::NetworkSpec,
     node::NodeDescription,
-    route::{Check, Options},
-    service::{ContainerSpec, HostAddress, Placement, ServiceSpec, UpdatePolicy},
+    service::{ContainerSpec, Mount, Placement, ServiceSpec, Tuning, UpdatePolicy},
 };
 
 use crate::{
-    command::{Command, StackService, StackSpec, TaskChange, TaskReport, VolumesReport},
+    command::{Command, StackService, StackSpec, TaskReport},
     reply::Rejection,
     state::State,
 };
@@ -39,38 +39,31 @@ impl TaskReport {
 }
 
 impl Command {
-    /// The lowest level at which all managers understand this command: the highest level of its parts. Each command has one
-    /// arm, whose pattern names every field, so that a new one does not compile until it has its level.
+    /// The lowest level at which all managers understand this command: the highest level of its parts. The
+    /// patterns name every field, so that a new one does not compile until it has its level.
     pub fn level(&self) -> Level {
         match self {
-            // These commands do not depend on the level. `apply` checks that every manager knows the level that they set.
-            Self::InitCluster { cluster: _, node: _ } | Self::RaiseLevel { level: _ } => Level::FIRST,
+            // These commands raise an old cluster. `apply` checks that every manager knows the level that they set.
+            Self::InitCluster { cluster: _, node: _ } | Self::RaiseLevel { level: _ } => Level::default(),
+            Self::DescribeNode { description, node: _ } => of_description(description),
 
-            Self::RegisterNode { description, role: _, public_key_sha256: _ }
-            | Self::DescribeNode { description, node: _ } => of_description(description),
+            Self::RegisterNode { description, role: _, public_key_sha256: _ } => {
+                of_description(description).max(Level::OLDEST)
+            }
             Self::CreateNetwork { spec } => of_network(spec),
-            Self::CreateService { spec } => of_service(spec),
-            Self::UpdateService { spec, rollback, service: _, version: _ } => {
-                of_service(spec).max(Level::highest([(*rollback, Level::HAS_GUESTS)]))
+            Self::CreateService { spec } | Self::UpdateService { spec, service: _, version: _, rollback: _ } => {
+                of_service(spec)
             }
-            Self::CreateContainer { spec, node: _ } => of_container(spec),
-            Self::DeployStack { spec, unnamed, commit, name: _, prune: _ } => of_stack(spec).max(Level::highest([
-                (unnamed.is_some(), Level::KNOWS_MOUNTS),
-                (commit.is_some(), Level::LISTS_RELEASES),
-            ])),
-            Self::RollBackStack { to, name: _ } => {
-                Level::KNOWS_FAILURES.max(Level::highest([(to.is_some(), Level::LISTS_RELEASES)]))
-            }
-            Self::Orchestrate { changes } => changes.iter().map(TaskChange::level).max().unwrap_or_default(),
-            Self::ReportContainers { volumes, reports: _ } => {
-                volumes.iter().map(VolumesReport::level).max().unwrap_or_default()
-            }
-            Self::ChangeData { change } => change.level(),
-            Self::ChangeRoutes { change } => change.level(),
-            Self::ChangeSnapshots { change } => change.level(),
+            Self::CreateContainer { spec, node: _ } => of_run(spec),
+            Self::DeployStack { spec, name: _, prune: _, unnamed: _, commit: _ } => of_stack(spec),
 
-            // All parts of the remaining commands are as old as the command.
-            Self::UpdateNode { node: _, availability: _, role: _, labels_add: _, labels_remove: _ }
+            // A new variant of one of their parts fails a test, until it has its level here.
+            Self::Orchestrate { changes: _ }
+            | Self::ReportContainers { reports: _, volumes: _ }
+            | Self::ChangeData { change: _ }
+            | Self::ChangeRoutes { change: _ }
+            | Self::ChangeSnapshots { change: _ }
+            | Self::UpdateNode { node: _, availability: _, role: _, labels_add: _, labels_remove: _ }
             | Self::RemoveNode { node: _, force: _ }
             | Self::SetLiveness { nodes: _ }
             | Self::LeaveCluster { node: _ }
@@ -83,10 +76,10 @@ impl Command {
             | Self::RenameContainer { container: _, name: _ }
             | Self::ConnectContainer { container: _, attachment: _ }
             | Self::DisconnectContainer { container: _, network: _ }
-            | Self::ReportStatus { reports: _ } => Level::FIRST,
-            Self::Checkpoint { node: _, checkpoint: _ } => Level(1),
-            Self::TurnKeys { turn: _ } => Level::ENCRYPTS,
-            Self::TakeGuest { node: _, spec: _ }
+            | Self::ReportStatus { reports: _ }
+            | Self::Checkpoint { node: _, checkpoint: _ }
+            | Self::TurnKeys { turn: _ }
+            | Self::TakeGuest { node: _, spec: _ }
             | Self::ReleaseGuests { node: _, guests: _ }
             | Self::ReserveAddress { network: _, lease: _ }
             | Self::ReleaseAddress { network: _, key: _ }
@@ -97,32 +90,33 @@ impl Command {
             | Self::RebalanceServices { services: _ }
             | Self::RunJob { service: _, due: _ }
             | Self::LockManagers { with: _ }
-            | Self::ShowNames { views: _ } => Level::HAS_GUESTS,
-            Self::SetRegistry { name: _, settings: _ }
+            | Self::ShowNames { views: _ }
+            | Self::SetRegistry { name: _, settings: _ }
             | Self::RemoveRegistry { name: _ }
-            | Self::ReportPreparations { reports: _ } => Level::PULLS_FIRST,
-            Self::SetPolicy { network: _, mode: _ } | Self::LearnFlows { network: _, flows: _ } => Level::HAS_POLICIES,
-            Self::CreateAddress { address: _, spec: _ }
+            | Self::ReportPreparations { reports: _ }
+            | Self::SetPolicy { network: _, mode: _ }
+            | Self::LearnFlows { network: _, flows: _ }
+            | Self::CreateAddress { address: _, spec: _ }
             | Self::PlaceAddress { address: _, hosts: _ }
-            | Self::RemoveAddress { address: _ } => Level::FLOATS_ADDRESSES,
-            Self::RotateCa { step: _ } => Level::ROTATES_CA,
-            Self::ChangeUser { change: _ } | Self::Note { action: _, target: _, refusal: _ } => Level::HAS_USERS,
-            Self::LimitHistory { tasks: _ } => Level::LIMITS_HISTORY,
-            Self::ReportPaths { reports: _ } => Level::KNOWS_DIRECTORIES,
-            Self::GrantLogin { repositories: _, stacks: _, revokes: _ } | Self::SetQuota { stacks: _, limits: _ } => {
-                Level::CONFINES_TEAMS
-            }
-            Self::ChangeUploads { change: _ } => Level::KEEPS_IMAGES,
-            Self::AnnounceRestart { node: _ } | Self::ConfirmSilence { node: _, since: _, lasted: _ } => {
-                Level::KNOWS_SILENCE
-            }
-            Self::ChangeMachine { node: _, change: _ } => Level::KNOWS_MACHINES,
-            Self::ChangeNotifications { change: _ } => Level::NOTIFIES,
-            Self::BeginTimeline { id: _ } => Level::HAS_TIMELINES,
-            Self::ReportLan { node: _, report: _ } => Level::KNOWS_LANS,
-            Self::PublishGuest { guest: _, ports: _ } => Level::KNOWS_WAYS,
-            Self::SetHostAccess { network: _, is_on: _ } => Level::HAS_HOST_ACCESS,
-            Self::UpdateNetwork { network: _, change: _ } => Level::CHANGES_NETWORKS,
+            | Self::RemoveAddress { address: _ }
+            | Self::RotateCa { step: _ }
+            | Self::ChangeUser { change: _ }
+            | Self::Note { action: _, target: _, refusal: _ }
+            | Self::LimitHistory { tasks: _ }
+            | Self::ReportPaths { reports: _ }
+            | Self::GrantLogin { repositories: _, stacks: _, revokes: _ }
+            | Self::SetQuota { stacks: _, limits: _ }
+            | Self::ChangeUploads { change: _ }
+            | Self::AnnounceRestart { node: _ }
+            | Self::ConfirmSilence { node: _, since: _, lasted: _ }
+            | Self::ChangeMachine { node: _, change: _ }
+            | Self::ChangeNotifications { change: _ }
+            | Self::BeginTimeline { id: _ }
+            | Self::ReportLan { node: _, report: _ }
+            | Self::PublishGuest { guest: _, ports: _ }
+            | Self::SetHostAccess { network: _, is_on: _ }
+            | Self::UpdateNetwork { network: _, change: _ }
+            | Self::RollBackStack { name: _, to: _ } => Level::OLDEST,
             #[cfg(feature = "next-level")]
             Self::NextLevel { node: _, text: _ } => Level::KNOWN,
         }
@@ -224,20 +218,9 @@ impl Command {
     }
 }
 
+/// Below [`Level::OLDEST`], only stored descriptions are proposed, which every manager has read before.
 fn of_description(description: &NodeDescription) -> Level {
     let NodeDescription {
-        keys,
-        generic,
-        routes,
-        conditions,
-        supports_mesh,
-        own,
-        floating,
-        boot_id,
-        unplugged,
-        unreached,
-        unreached_only,
-        // Every release that has levels knows these.
         hostname: _,
         control_addr: _,
         vtep: _,
@@ -250,24 +233,23 @@ fn of_description(description: &NodeDescription) -> Level {
         level: _,
         addresses: _,
         default_bridge: _,
+        keys: _,
+        generic: _,
+        routes: _,
+        conditions: _,
+        supports_mesh: _,
+        own: _,
+        floating: _,
+        boot_id: _,
+        unplugged: _,
+        unreached: _,
+        unreached_only: _,
     } = description;
-    Level::highest([
-        (!keys.is_empty(), Level::ENCRYPTS),
-        (!generic.is_empty(), Level::HAS_GUESTS),
-        (!routes.is_empty() || !conditions.is_empty(), Level::PULLS_FIRST),
-        (*supports_mesh || !own.is_empty() || !floating.is_empty(), Level::ROUTING_MESH),
-        (boot_id.is_some() || !unplugged.is_empty(), Level::KNOWS_SILENCE),
-        (!unreached.is_empty(), Level::JUDGES_HOSTS),
-        (!unreached_only.is_empty(), Level::NAMES_TRANSPORTS),
-    ])
+    Level::default()
 }
 
 fn of_network(spec: &NetworkSpec) -> Level {
     let NetworkSpec {
-        encrypted,
-        host_access,
-        ipv6_is_outgoing,
-        // Every release knows these.
         name: _,
         driver: _,
         subnets: _,
@@ -277,21 +259,16 @@ fn of_network(spec: &NetworkSpec) -> Level {
         allow_overlap: _,
         mtu: _,
         labels: _,
+        encrypted: _,
+        host_access: _,
+        ipv6_is_outgoing: _,
     } = spec;
-    Level::highest([
-        (encrypted.is_some(), Level::ENCRYPTS),
-        (*host_access, Level::HAS_HOST_ACCESS),
-        (*ipv6_is_outgoing, Level::HAS_OUTGOING_IPV6),
-    ])
+    Level::OLDEST
 }
 
-fn of_container(spec: &RunSpec) -> Level {
+fn of_run(spec: &RunSpec) -> Level {
     let RunSpec {
         container,
-        networking,
-        kind,
-        ipc_of,
-        // Every release knows these.
         name: _,
         resources: _,
         ports: _,
@@ -299,94 +276,67 @@ fn of_container(spec: &RunSpec) -> Level {
         restart: _,
         auto_remove: _,
         links: _,
+        networking: _,
+        kind: _,
+        ipc_of: _,
     } = spec;
-    container.level().max(Level::highest([
-        (*kind != Kind::Container || networking.shared().is_some(), Level::HAS_GUESTS),
-        (ipc_of.is_some(), Level::SHARES_IPC),
-    ]))
+    of_container(container)
 }
 
 fn of_stack(spec: &StackSpec) -> Level {
     let StackSpec {
         networks,
         services,
-        policies,
-        is_partial,
-        is_for_one_off,
-        retried,
-        copies,
-        project,
-        recreated,
-        renewed,
         files: _,
+        policies: _,
+        is_partial: _,
+        is_for_one_off: _,
+        retried: _,
+        copies: _,
+        project: _,
+        recreated: _,
+        renewed: _,
     } = spec;
-    let own = Level::highest([
-        (true, Level::HAS_GUESTS),
-        (!policies.is_empty(), Level::HAS_POLICIES),
-        (*is_partial || *is_for_one_off, Level::LISTS_RELEASES),
-        (!retried.is_empty(), Level::RETRIES_FIRST_RUNS),
-        (!copies.is_empty() || project.is_some() || !recreated.is_empty() || !renewed.is_empty(), Level::NAMES_COPIES),
-    ]);
-    let of_member = |StackService { spec, networks, fixed, after: _ }: &StackService| {
-        let own = of_service(spec).max(Level::highest([(!fixed.is_empty(), Level::KEEPS_ADDRESSES)]));
-        networks.iter().map(|(_, aliases)| of_aliases(aliases)).fold(own, Level::max)
-    };
-    services.iter().map(of_member).chain(networks.iter().map(of_network)).fold(own, Level::max)
+    let of_member = |StackService { spec, networks: _, fixed: _, after: _ }: &StackService| of_service(spec);
+    services.iter().map(of_member).chain(networks.iter().map(of_network)).fold(Level::OLDEST, Level::max)
 }
 
 fn of_service(spec: &ServiceSpec) -> Level {
     let ServiceSpec {
-        networks,
-        container,
         placement,
         update,
         rollback,
-        publish,
-        sidecars,
-        forced,
-        job,
-        generic,
-        allowed,
-        resolve_early,
-        routes,
-        snapshots,
-        // Every release knows these.
+        container: _,
+        sidecars: _,
         name: _,
         labels: _,
         mode: _,
         endpoint_mode: _,
         resources: _,
         restart: _,
+        networks: _,
+        publish: _,
+        forced: _,
+        job: _,
+        generic: _,
+        allowed: _,
+        resolve_early: _,
+        routes: _,
+        snapshots: _,
     } = spec;
-    let Placement { preferences, rebalances, platforms, replace_after, constraints: _, max_replicas_per_node: _ } =
-        placement;
-    let own = Level::highest([
-        (!sidecars.is_empty() || *forced > 0 || job.is_some() || !generic.is_empty(), Level::HAS_GUESTS),
-        (*rollback != UpdatePolicy::default() || !preferences.is_empty() || *rebalances, Level::HAS_GUESTS),
-        (container.extra_hosts.iter().any(|(_, at)| *at == HostAddress::Gateway), Level::SHARES_HOST),
-        (publish.iter().any(|it| it.host_ip.is_some()), Level::BINDS_PORTS),
-        (!platforms.is_empty(), Level::PULLS_FIRST),
-        (*resolve_early, Level::NAMES_EARLY),
-        (!allowed.is_empty(), Level::HAS_POLICIES),
-        (replace_after.is_some(), Level::KNOWS_SILENCE),
-        (!routes.is_empty(), Level::HAS_ROUTES),
-        (!snapshots.is_unset(), Level::HAS_SNAPSHOTS),
-        (publish.iter().any(|it| it.host_ip.is_some_and(|ip| ip.is_unspecified())), Level::KNOWS_WAYS),
-        (networks.iter().any(|it| !it.fixed.is_unset()), Level::KEEPS_ADDRESSES),
-        (routes.iter().any(|route| route.check != Check::LikeOld), Level::PROVES_RELEASES),
-        (routes.iter().any(|it| it.options != Options::default() || it.host.is_wildcard()), Level::HAS_ROUTE_OPTIONS),
-    ]);
-    let aliases = networks.iter().map(|attachment| of_aliases(&attachment.aliases));
-    let parts = spec.containers().map(ContainerSpec::level).chain(aliases).chain([update, rollback].map(of_policy));
-    parts.fold(own, Level::max)
+    let Placement {
+        constraints: _,
+        max_replicas_per_node: _,
+        preferences: _,
+        rebalances: _,
+        platforms: _,
+        replace_after: _,
+    } = placement;
+    spec.containers().map(of_container).chain([update, rollback].map(of_policy)).fold(Level::OLDEST, Level::max)
 }
 
 fn of_policy(policy: &UpdatePolicy) -> Level {
     let UpdatePolicy {
-        doubles,
-        waits_for_health,
-        stays_on_data,
-        // `is_basic` judges these.
         parallelism: _,
         delay: _,
         order: _,
@@ -394,15 +344,54 @@ fn of_policy(policy: &UpdatePolicy) -> Level {
         failure_action: _,
         max_failure_ratio: _,
         timeout: _,
-    } = *policy;
-    Level::highest([
-        (!policy.is_basic(), Level::HAS_GUESTS),
-        (doubles || waits_for_health || stays_on_data, Level::PROVES_RELEASES),
-    ])
+        doubles: _,
+        waits_for_health: _,
+        stays_on_data: _,
+    } = policy;
+    Level::OLDEST
 }
 
-fn of_aliases(aliases: &[Alias]) -> Level {
-    if aliases.iter().any(|alias| alias.as_str().contains('.')) { Level::HAS_DOTTED_ALIASES } else { Level(0) }
+fn of_container(spec: &ContainerSpec) -> Level {
+    let ContainerSpec {
+        mounts,
+        tuning,
+        image: _,
+        entrypoint: _,
+        args: _,
+        env: _,
+        hostname: _,
+        workdir: _,
+        user: _,
+        stop_grace: _,
+        stop_signal: _,
+        ports: _,
+        terminal: _,
+        dns: _,
+        extra_hosts: _,
+        privileges: _,
+        health: _,
+        files: _,
+        labels: _,
+    } = spec;
+    let Tuning {
+        init: _,
+        ulimits: _,
+        sysctls: _,
+        devices: _,
+        shm_bytes: _,
+        groups: _,
+        no_new_privileges: _,
+        unconfined: _,
+        oom_score_adj: _,
+        apparmor: _,
+        log: _,
+        cpuset: _,
+        cpu_shares: _,
+        memory_swap_bytes: _,
+        host: _,
+    } = tuning;
+    let of_mount = |Mount { source: _, target: _, read_only: _, bind: _, volume: _, tmpfs: _ }: &Mount| Level::OLDEST;
+    mounts.iter().map(of_mount).fold(Level::OLDEST, Level::max)
 }
 
 impl State {

@@ -15,7 +15,6 @@ pub mod check;
 pub mod checkpoint;
 pub mod command;
 pub mod digest;
-mod first_level;
 mod ipam;
 mod level;
 mod migration;
@@ -39,11 +38,11 @@ pub use command::{
     StackNetwork, StackService, StackSpec, TaskChange, TaskReport, Upkeep, UploadChange, UserChange, VolumesReport,
 };
 pub use digest::digest;
-pub use first_level::FirstState;
 pub use ipam::{
     fixed::Unmet,
     lan::{Holder, Lan},
 };
+pub use migration::first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
 pub use state::takeover::{is_same_program, written_by_both};

@@ -14,7 +14,7 @@ mod specs;
 mod stacks;
 
 use shoal_common::{
-    Level, Name, Reference, ServiceId, Timestamp,
+    Name, Reference, ServiceId, Timestamp,
     file::{FileKind, FileName},
     user::{Access, Grant, Principal, Right, Stacks},
 };
@@ -22,6 +22,7 @@ use std::{net::IpAddr, sync::LazyLock};
 
 use crate::{
     command::SnapshotOwner,
+    migration,
     reply::Rejection,
     state::{Container, Network, Service, State, Task, User},
 };
@@ -205,12 +206,12 @@ impl<'a> Rights<'a> {
 
     /// Whether the rules of level 6 apply. Below it, every manager has to judge as the release before did.
     fn confines(self) -> bool {
-        self.state.level >= Level::CONFINES_TEAMS
+        self.state.level >= migration::CONFINES_TEAMS
     }
 
     /// Whether the rules of level 7 apply.
     fn keeps_owners(self) -> bool {
-        self.state.level >= Level::KEEPS_OWNERS
+        self.state.level >= migration::KEEPS_OWNERS
     }
 
     fn has_grant(self, right: Right, fits: impl Fn(&Stacks) -> bool) -> bool {

@@ -20,6 +20,7 @@ use crate::{
         container_assignment, for_templates, gateways, network_assignment, proxy, services, sidecar_assignment,
         task_assignment,
     },
+    migration,
     state::{Container, Network, State, Task},
 };
 
@@ -171,7 +172,7 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             next_level: of.labels.get("next-level").cloned().unwrap_or_default(),
             key_turn: visible.key_turn(state),
             trust: cluster.trust.clone(),
-            reports_mounts: state.level >= shoal_common::Level::KNOWS_MOUNTS,
+            reports_mounts: state.level >= migration::KNOWS_MOUNTS,
             given_up: state.given_up_on(node),
             out_of_reach: state.out_of_reach(node),
             barriers: state.barriers(node),

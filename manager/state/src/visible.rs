@@ -4,7 +4,7 @@
 //! contain these rows: a state that was read from one computes them when they are first needed.
 
 use shoal_common::{
-    Level, Mtu, NetworkId, NodeId, ServiceId, WorkloadId,
+    Mtu, NetworkId, NodeId, ServiceId, WorkloadId,
     assignment::{Endpoints, IngressAssignment, IngressNodes, Tunnels},
     mesh::MeshConfig,
     tunnel::Turn,
@@ -12,7 +12,7 @@ use shoal_common::{
 use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 
 use crate::{
-    assign,
+    assign, migration,
     state::{
         Node, State,
         derived::{NetworkHost, OnNetwork, Visible},
@@ -134,7 +134,7 @@ impl Visible {
 
     /// Updates the paths that hosts check for this service. Returns whether hosts see a difference.
     pub(crate) fn update_paths(&mut self, state: &State, id: ServiceId) -> bool {
-        let service = state.services.get(&id).filter(|_| state.level >= Level::KNOWS_DIRECTORIES);
+        let service = state.services.get(&id).filter(|_| state.level >= migration::KNOWS_DIRECTORIES);
         let now = service.map(|service| service.mounted_paths()).filter(|paths| !paths.0.is_empty());
         if self.paths.get(&id).map(Arc::as_ref) == now.as_ref() {
             return false;

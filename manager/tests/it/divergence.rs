@@ -3,7 +3,7 @@
 use crate::stage::Stage;
 #[allow(dead_code, reason = "each of the test programs uses a part of it")]
 use futures::StreamExt;
-use shoal_common::{Level, LogIndex, NodeId, node::Role};
+use shoal_common::{LogIndex, NodeId, node::Role};
 use shoal_manager::checkpoint;
 use shoal_rt::JoinToken;
 use shoal_state::{Checkpoint, Command, State, Verdict, digest};
@@ -22,7 +22,6 @@ async fn a_manager_that_differs_from_the_majority_ends_and_says_how_to_recover()
         let m3 = stage.join(&stage.manager_token, "m3").await.unwrap().current().node;
         vec![m2, m3]
     };
-    stage.until("the level of checkpoints", |state| state.level >= Level(1)).await;
     let checking = tokio::spawn(checkpoint::run(stage.manager.clone()));
     // The content of the entries does not matter. There have to be enough for a checkpoint.
     let rotate = |_| stage.propose(Command::RotateJoinToken { role: Role::Worker, secret: JoinToken::new_secret() });

@@ -230,7 +230,6 @@ async fn a_restart_is_announced_until_the_next_session_and_only_mounted_paths_ar
     let credentials = stage.join(&stage.worker_token, "w1").await.unwrap();
     let node = credentials.current().node;
     let mut dispatcher = stage.dispatcher(&credentials).await;
-    stage.until("the level is raised", |s| s.level >= shoal_common::Level::KNOWS_SILENCE).await;
     drop(dispatcher.assignments(asking("w1", 0)).await.unwrap());
     let restarts = |s: &State| s.nodes.get(&node).unwrap().restarts.is_some();
     dispatcher.announce_restart(pb::AnnounceRestartRequest {}).await.unwrap();

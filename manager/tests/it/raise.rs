@@ -33,7 +33,9 @@ async fn nobody_is_served_until_the_last_manager_is_upgraded() {
         for command in [
             register(Role::Manager, "m2"),
             register(Role::Worker, "w1"),
-            Command::ChangeUser { change: UserChange::Create { name: name(), grants: ["admin".parse().unwrap()].into() } },
+            Command::ChangeUser {
+                change: UserChange::Create { name: name(), grants: ["admin".parse().unwrap()].into() },
+            },
             Command::ChangeUser { change: UserChange::AddToken { name: name(), key: own.digest(), life } },
         ] {
             let proposal = Proposal { by: None, at: clock::now(), request: None, command };

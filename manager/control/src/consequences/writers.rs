@@ -1,6 +1,6 @@
 //! What becomes of data that a deploy takes from one service of a stack, when the same deploy adds others.
 
-use shoal_common::{Invalid, Level, Name, service::Mode, setting};
+use shoal_common::{Invalid, Name, service::Mode, setting};
 use shoal_state::{Service, State, is_same_program, written_by_both};
 use std::collections::BTreeSet;
 
@@ -16,8 +16,7 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, omitted: &BTree
     };
     let added = Vec::from_iter(after.services_of_stack(stack).filter(|it| !before.services.contains_key(&it.id)));
     let stays = |old: &&Service| in_file(before, old) && !in_file(after, old) && after.services.contains_key(&old.id);
-    let unpruned =
-        Vec::from_iter(before.services_of_stack(stack).filter(stays).filter(|_| after.level >= Level::TAKES_OVER));
+    let unpruned = Vec::from_iter(before.services_of_stack(stack).filter(stays));
     for (new, old) in before.renames_with_unnamed(&Vec::from_iter(added.iter().map(|it| &it.spec)), &unpruned) {
         let why = format!(
             "it would start without the data of {old}, which the file no longer has; if it replaces that service, deploy \
@@ -37,8 +36,7 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, omitted: &BTree
             }
             let is_running = runs_on && old.spec.mode != Mode::Replicated { replicas: 0 };
             let Some(storage) = written_by_both(&new.spec, &old.spec).filter(|_| is_running) else { continue };
-            let can_take_over =
-                after.level >= Level::TAKES_OVER && ![old, *new].iter().any(|it| it.spec.mode == Mode::Global);
+            let can_take_over = ![old, *new].iter().any(|it| it.spec.mode == Mode::Global);
             let prune = if can_take_over { "deploy with --prune, or " } else { "" };
             let why = format!(
                 "{} would write to {storage} beside {name}, which the file no longer has; if it replaces that service, \

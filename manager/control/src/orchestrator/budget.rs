@@ -9,7 +9,7 @@
 //! may be the second of three members of a quorum.
 
 use shoal_common::{
-    Level, Timestamp,
+    Timestamp,
     port::PublishMode,
     service::{UpdateOrder, UpdateState},
     task::Slot,
@@ -67,7 +67,7 @@ impl Budget {
             || !spec.generic.is_empty()
             || spec.placement.max_replicas_per_node > 0
             || spec.published(PublishMode::Host).next().is_some();
-        let ahead = if is_updating && !reserves && state.level >= Level::PROVES_RELEASES { PREPARED_AHEAD } else { 0 };
+        let ahead = if is_updating && !reserves { PREPARED_AHEAD } else { 0 };
         let is_stateless = !is_tied(service, state) && !spec.has_single_writers();
         let (preparing, moved, frees_at, failing, stranded, serving) = Default::default();
         Self { limit, ahead, used: fresh, preparing, moved, frees_at, failing, stranded, serving, is_stateless }

@@ -1,6 +1,6 @@
 //! Records in the log which volumes and directories tasks have run with, and ends the leases of interrupted moves.
 
-use shoal_common::{Level, Timestamp, service::Mount};
+use shoal_common::{Timestamp, service::Mount};
 use shoal_state::{Service, State, Task, TaskChange};
 
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 /// The newest tasks come first, so that after an upgrade a slot claims the volume instance that it used last.
 pub(crate) fn claim(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) -> bool {
     let before = draft.asked;
-    let claims = |task: &Task| is_unclaimed(task, state) && task.has_run() && !is_unsure(task, state);
+    let claims = |task: &Task| is_unclaimed(task) && task.has_run() && !is_unsure(task, state);
     for view in tasks.iter().rev().filter(|view| claims(view.task)) {
         draft.push(TaskChange::Claim { task: view.task.id, volumes: volumes_of_task(view.task) });
     }
@@ -22,11 +22,9 @@ pub(crate) fn claim(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) ->
 }
 
 /// Whether the task still has to claim its data once it has run.
-pub(super) fn is_unclaimed(task: &Task, state: &State) -> bool {
-    let claims = |mount: &Mount| {
-        mount.kept_source().is_some() || (state.level >= Level::KNOWS_DIRECTORIES && mount.claimed_source().is_some())
-    };
-    state.level >= Level::KEEPS_DATA && !task.has_claimed && task.node.is_some() && task.spec.mounts().any(claims)
+pub(super) fn is_unclaimed(task: &Task) -> bool {
+    let claims = |mount: &Mount| mount.kept_source().is_some() || mount.claimed_source().is_some();
+    !task.has_claimed && task.node.is_some() && task.spec.mounts().any(claims)
 }
 
 pub(super) fn end_move_leases(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) {

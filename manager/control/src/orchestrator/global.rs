@@ -7,7 +7,6 @@
 //! the update is complete.
 
 use shoal_common::{
-    Level,
     node::{Availability, Liveness},
     task::Slot,
 };
@@ -59,7 +58,7 @@ pub(super) fn slots<'s, 'a>(
             (Some(history), None) if node.availability == Availability::Drain => {
                 slots.vacated.push((history, format!("{} is drained", node.description.hostname)));
             }
-            (Some(history), None) if usable || (service.spec.job.is_none() && restarts(&history, node, state)) => {
+            (Some(history), None) if usable || (service.spec.job.is_none() && restarts(&history, node)) => {
                 slots.filled.push(history)
             }
             // A pending task must not keep waiting for the node.
@@ -76,11 +75,8 @@ pub(super) fn slots<'s, 'a>(
     slots
 }
 
-fn restarts(history: &SlotHistory<'_, '_>, node: &Node, state: &State) -> bool {
-    state.level >= Level::JUDGES_HOSTS
-        && node.liveness == Liveness::Ready
-        && history.current().is_none()
-        && history.last().ended_by_itself()
+fn restarts(history: &SlotHistory<'_, '_>, node: &Node) -> bool {
+    node.liveness == Liveness::Ready && history.current().is_none() && history.last().ended_by_itself()
 }
 
 /// Whether the node suits the last good version of an unfinished update. A writer of shared storage makes way at once, because

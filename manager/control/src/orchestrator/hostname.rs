@@ -1,7 +1,7 @@
 //! Evaluates hostnames that are templates. The log needs their values, so that other tasks can resolve them.
 
-use shoal_common::{Level, service::ContainerSpec, text};
-use shoal_state::{Node, State, Task, TaskChange};
+use shoal_common::{service::ContainerSpec, text};
+use shoal_state::{Node, Task, TaskChange};
 use shoal_template::{Budget, Named, TaskFacts, Template};
 
 use crate::{board::TaskView, draft::Draft};
@@ -10,10 +10,7 @@ use crate::{board::TaskView, draft::Draft};
 const HOSTNAME_MAX_BYTES: usize = 253;
 
 /// Records the hostnames of the tasks that have a node.
-pub(super) fn name(tasks: &[TaskView<'_>], state: &State, draft: &mut Draft) {
-    if state.level < Level::PULLS_FIRST {
-        return;
-    }
+pub(super) fn name(tasks: &[TaskView<'_>], draft: &mut Draft) {
     for view in tasks.iter().filter(|view| view.is_live() && view.task.hostname.is_none()) {
         let template = view.task.spec.container.hostname.as_ref().filter(|text| ContainerSpec::is_template(text));
         if let (Some(template), Some(node)) = (template, view.node) {

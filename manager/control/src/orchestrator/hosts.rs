@@ -6,7 +6,7 @@ use std::{
 };
 
 use shoal_common::{
-    Level, LogIndex, NodeId, Timestamp, data::SlotName, node::Availability, preparation::PreparationStatus, task::Slot,
+    LogIndex, NodeId, Timestamp, data::SlotName, node::Availability, preparation::PreparationStatus, task::Slot,
 };
 use shoal_state::{Node, Service};
 
@@ -65,9 +65,8 @@ impl<'h, 'a> Hosts<'h, 'a> {
         });
         spread.place(board, wish).or_else(|why| {
             let paused = self.paused.get_or_insert_with(|| histories.iter().filter_map(paused_host).collect());
-            let may_restart = board.state.level >= Level::JUDGES_HOSTS
-                && service.spec.job.is_none()
-                && wish.old.is_none_or(|old| board.state.silent_node(old.task).is_some());
+            let may_restart =
+                service.spec.job.is_none() && wish.old.is_none_or(|old| board.state.silent_node(old.task).is_some());
             let node =
                 paused.get(&wish.slot).filter(|node| may_restart && spread.restart_in_place(board, node, wish.slot));
             node.map(|node| node.id).ok_or(why)
@@ -124,7 +123,7 @@ impl<'h, 'a> Hosts<'h, 'a> {
     pub(super) fn is_ready(&mut self, version: LogIndex, node: NodeId) -> bool {
         let (spec, histories) = (&self.at(version).spec, self.histories);
         let may_fail = self.board.state.nodes.get(&node).is_some_and(|node| node.description.is_avoided());
-        if self.board.state.level >= Level::PREPARES_TASKS && (may_fail || spec.needs_more_than_images()) {
+        if may_fail || spec.needs_more_than_images() {
             return false;
         }
         let has_them = |view: &TaskView<'_>| {

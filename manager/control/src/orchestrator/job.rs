@@ -1,6 +1,6 @@
 //! Jobs: their tasks run until they are complete, a limited number at a time.
 
-use shoal_common::{Level, Timestamp, service::Mode, task::Slot};
+use shoal_common::{Timestamp, service::Mode, task::Slot};
 use shoal_state::{Service, State, TaskChange};
 
 use crate::{
@@ -26,7 +26,7 @@ fn is_cut_off(view: &TaskView<'_>) -> bool {
 
 /// Records that a scheduled job has finished its run.
 pub(super) fn end_run(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) {
-    let Some(run) = service.last_run.filter(|_| service.is_scheduled() && state.level >= Level::ENDS_RUNS) else {
+    let Some(run) = service.last_run.filter(|_| service.is_scheduled()) else {
         return;
     };
     if run_is_over(service, state, now) {

@@ -85,7 +85,7 @@ pub(crate) fn decide<'a>(
         return Interest::default();
     }
     claim::end_move_leases(service, state, now, draft);
-    hostname::name(tasks, state, draft);
+    hostname::name(tasks, draft);
     retire(service, tasks, state, draft);
     let waits = match order::turn(service, tasks, state, draft) {
         Turn::Now | Turn::Later(_) if release::awaits_precedents(service, now, draft) => false,
@@ -112,8 +112,7 @@ pub(crate) fn decide<'a>(
     let is_judged = |view: &TaskView<'_>| {
         view.silent
             || view.task.may_recover
-            || view.is_live()
-                && (view.task.spec_version != service.spec_version || claim::is_unclaimed(view.task, state))
+            || view.is_live() && (view.task.spec_version != service.spec_version || claim::is_unclaimed(view.task))
     };
     let follows_starts =
         service.rebalances_after.is_some() || service.unfinished_update().is_some() || tasks.iter().any(is_judged);
@@ -155,7 +154,7 @@ fn adapt<'a>(
     tasks.sort_by_key(|view| (view.task.slot, view.task.id));
     let histories = tasks.chunk_by(|a, b| a.task.slot == b.task.slot).map(SlotHistory::new);
     let slots = match service.spec.mode {
-        Mode::Replicated { replicas } => replicated::slots(service, histories, replicas, state, now),
+        Mode::Replicated { replicas } => replicated::slots(service, histories, replicas, state),
         Mode::Global => global::slots(service, histories, state),
     };
     for (history, why) in slots.surplus.iter().chain(&slots.vacated) {

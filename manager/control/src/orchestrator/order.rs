@@ -5,7 +5,6 @@
 //! services no longer affect it. Until then, the service keeps running its former version.
 
 use shoal_common::{
-    Level,
     service::{Milestone, Mode},
     task::{Slot, TaskState},
 };
@@ -48,8 +47,8 @@ pub(crate) fn turn(service: &Service, tasks: &[TaskView<'_>], state: &State, dra
         draft.push(TaskChange::Begin { service: service.id, version: service.version });
         return Turn::Next;
     };
-    let knows_good_version = state.level >= Level::KEEPS_VERSIONS && service.spec.job.is_none();
-    match former(service, tasks).filter(|_| !knows_good_version) {
+    // The slots of a server know their last good version.
+    match former(service, tasks).filter(|_| service.spec.job.is_some()) {
         Some(former) => Turn::AsBefore(Box::new(former)),
         None => Turn::Later(why),
     }

@@ -9,19 +9,15 @@
 //! 3. the same for each node: the most crowded nodes lose tasks first;
 //! 4. the lower slot number.
 //!
-//! So after scaling down, some numbers may be above the replica count. Before level 6, the state accepts no new
-//! task there, so the replacement of such a task gets the lowest free number, which is always within the count.
+//! So after scaling down, some numbers may be above the replica count.
 //!
 //! A slot's number is part of what identifies its data. So a service with data loses its highest slots, and a slot
 //! with data keeps its number.
 
-use std::{
-    cell::LazyCell,
-    collections::{BTreeMap, BTreeSet},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{
-    Level, NodeId, Timestamp,
+    NodeId,
     limits::tasks_max,
     task::{DesiredState, Slot},
 };
@@ -31,9 +27,8 @@ use super::Slots;
 use crate::{
     board::TaskView,
     history::SlotHistory,
-    restart::{self, Replace},
     scheduler::branch::{self, Path},
-    slot_data::{is_claimed, is_tied},
+    slot_data::is_tied,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,19 +43,12 @@ pub(super) fn slots<'s, 'a>(
     histories: impl Iterator<Item = SlotHistory<'s, 'a>>,
     replicas: u32,
     state: &State,
-    now: Timestamp,
 ) -> Slots<'s, 'a> {
     let mut slots = Slots::default();
     let wanted = replicas as usize;
     let mut ours: Vec<(Rank, SlotHistory<'s, 'a>)> = Vec::new();
-    // Whether a slot within the replica count lacks data. A scale-down before level 5 may have left that data in a higher slot.
-    let has_gap = LazyCell::new(|| (1..=replicas).any(|n| !is_claimed(service, Slot::Replica(n), state)));
     for history in histories {
-        let slot = history.slot();
-        let keeps_number = state.level >= Level::KEEPS_VERSIONS
-            || is_within(slot, replicas)
-            || (is_claimed(service, slot, state) && *has_gap);
-        match (slot, rank(service, &history, keeps_number, state, now)) {
+        match (history.slot(), rank(service, &history, state)) {
             (Slot::Replica(_), Some(rank)) => ours.push((rank, history)),
             (Slot::Replica(_), None) => slots.surplus.push((history, String::new())),
             (Slot::Node(_), _) => slots.surplus.push((history, "the service is not global any more".to_owned())),
@@ -93,28 +81,13 @@ pub(super) fn slots<'s, 'a>(
 }
 
 /// Ranks a slot for a scale-down. `None` if the slot does not belong to the service (any more).
-fn rank(
-    service: &Service,
-    history: &SlotHistory<'_, '_>,
-    keeps_number: bool,
-    state: &State,
-    now: Timestamp,
-) -> Option<Rank> {
+fn rank(service: &Service, history: &SlotHistory<'_, '_>, state: &State) -> Option<Rank> {
     if history.current().is_some() {
         return Some(if history.live().any(|view| view.serves()) { Rank::Running } else { Rank::OnItsWay });
     }
     let is_replaced = state.preparations.contains_key(&(service.id, history.slot()));
     let awaits = history.last().task.desired == DesiredState::Running || is_replaced;
-    let moves = !keeps_number && restart::when_to_replace(service, service.spec_version, history, now) == Replace::Now;
-    (awaits && !moves).then_some(Rank::Empty)
-}
-
-/// Whether a new task may get this number.
-fn is_within(slot: Slot, replicas: u32) -> bool {
-    match slot {
-        Slot::Replica(n) => n <= replicas,
-        Slot::Node(_) => false,
-    }
+    awaits.then_some(Rank::Empty)
 }
 
 /// Cuts `ours` down to the best `wanted` and returns the rest.

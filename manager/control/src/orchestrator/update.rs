@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use shoal_common::{
-    Level, TaskId, Timestamp,
+    TaskId, Timestamp,
     service::{FailureAction, RestartCondition, UpdatePolicy, UpdateState},
     task::TaskState,
 };
@@ -81,7 +81,7 @@ impl<'u> Update<'u> {
         let has_proof = state.has_proven(self.service, history.slot());
         let watch = if has_proof { self.policy.monitor } else { self.watch };
         let proven = serving.filter(|view| !draft.waits(view.started(), watch, self.now));
-        if let Some(view) = proven.filter(|_| state.level >= Level::KEEPS_VERSIONS && !has_proof) {
+        if let Some(view) = proven.filter(|_| !has_proof) {
             draft.push(TaskChange::Prove { task: view.task.id });
         }
         if self.policy.stays_on_data
@@ -110,7 +110,6 @@ impl<'u> Update<'u> {
         let failed: Vec<(&TaskView<'_>, String)> = failed.take(MAX_TRIALS).collect();
         // A version that has run on the slot's data may have converted it, so that slot keeps it.
         let loses_proof = serving.is_none()
-            && state.level >= Level::PROVES_RELEASES
             && state.proven.get(&(self.service.id, history.slot())) == Some(&version)
             && !slot_data::is_claimed(self.service, history.slot(), state);
         let last_failure = own().next_back().filter(|view| loses_proof && self.failure(view, draft).is_some());

@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use shoal_common::{
-    Level, NodeId, ServiceId,
+    NodeId, ServiceId,
     data::{SlotName, Storage},
     directory::{DataKind, HostPath},
     name::Labels,
@@ -299,7 +299,7 @@ impl<'v> Data<'v> {
             }
         };
         let abandon = format!("'shoal volume abandon {}' gives", self.name(slot));
-        match refused.first().map(|(_, refusal)| refusal).filter(|_| self.state.level >= Level::KEEPS_DATA) {
+        match refused.first().map(|(_, refusal)| refusal) {
             Some(Refusal::Down) => {
                 format!("{waits}; {}{abandon} the data up{}", self.restore_first(slot), copy_first(!names.is_empty()))
             }

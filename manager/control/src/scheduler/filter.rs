@@ -1,7 +1,7 @@
 //! The rules for the nodes on which a task may run, each with its refusal.
 
 use shoal_common::{
-    Level, NetworkId,
+    NetworkId,
     limits::TASKS_PER_HOST_MAX,
     network::Driver,
     node::{Availability, Liveness},
@@ -126,7 +126,6 @@ pub(crate) fn check_paths(state: &State, node: &Node, spec: &ServiceSpec) -> Res
     let is_checked = |(_, mount): &(usize, &Mount)| mount.checked_path().is_some();
     for (index, mount) in spec.mounts().enumerate().filter(is_checked) {
         match state.host_path(node.id, mount) {
-            _ if state.level < Level::KNOWS_DIRECTORIES => {}
             None => return Err(Refusal::Unchecked),
             Some(_) if state.lacks_network_disk(node.id, spec, mount) => return Err(Refusal::Unmounted(index)),
             Some(path) if !path.exists && !mount.bind.create_source => return Err(Refusal::Path(index)),

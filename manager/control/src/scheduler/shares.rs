@@ -1,7 +1,7 @@
 //! Keeps slots without data off the empty directory on which other hosts have mounted a network file system.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     directory::DataKind,
     service::{Mode, Mount, ServiceSpec},
 };
@@ -39,8 +39,7 @@ pub(super) fn mount_points(spec: &ServiceSpec, state: &State) -> BTreeMap<NodeId
 pub(super) fn are_unchecked(spec: &ServiceSpec, state: &State) -> bool {
     let is_well = |node: &&Node| !node.is_avoided() && filter::standing(state, node, &spec.placement).is_ok();
     let mut created = open_mounts(spec).filter(|(_, mount)| mount.bind.create_source);
-    state.level >= Level::KNOWS_DIRECTORIES
-        && created.any(|(_, mount)| state.nodes.values().filter(is_well).any(|node| kind(state, node, mount).is_none()))
+    created.any(|(_, mount)| state.nodes.values().filter(is_well).any(|node| kind(state, node, mount).is_none()))
 }
 
 /// Warns of each task that writes to a local directory although some host has a share at its path. Its constraints or its data

@@ -12,7 +12,7 @@ pub mod succession;
 mod target;
 pub mod upkeep;
 
-use shoal_common::{Level, Timestamp, data::SlotName};
+use shoal_common::{Timestamp, data::SlotName};
 use shoal_state::{Attempt, Cause, Service, SlotSnapshots, SnapshotChange, State, Upkeep};
 use std::{collections::BTreeSet, time::Duration};
 
@@ -23,8 +23,8 @@ pub use target::{check_undo, restore_target};
 /// The longest pause between two attempts at a restore that no user has asked for.
 const RESTORE_RETRY: Duration = Duration::from_secs(300);
 
-/// The changes to propose. At most one is a fetch, because the next choice of a host depends on it. From level 7 on, the
-/// leader adds its [choice](choice::choose) to the fetch for a loss.
+/// The changes to propose. At most one is a fetch, because the next choice of a host depends on it. The leader
+/// adds its [choice](choice::choose) to the fetch for a loss.
 pub fn decide(state: &State, now: Timestamp) -> Vec<SnapshotChange> {
     let (snapshots, mut changes, none) = (&state.snapshots, Vec::new(), SlotSnapshots::default());
     if snapshots.setup.is_none() {
@@ -127,7 +127,7 @@ impl Slot<'_> {
         let has_other_volumes = || match saved {
             Some(saved) => saved.instances != self.state.snapshot_volumes(self.name),
             // The log does not know which volumes a snapshot without tags has.
-            None => self.state.level >= Level::KNOWS_HISTORIES,
+            None => true,
         };
         // A setup may have brought the keys that the last attempt lacked.
         let is_set_up_since = self.state.snapshots.writable().is_some_and(|setup| setup.entry > take.begun);

@@ -1,7 +1,7 @@
 //! Which addresses the tasks of a slot get.
 
 use shoal_common::{
-    Level, NodeId, ServiceId,
+    NodeId, ServiceId,
     node::{Availability, Liveness},
     service::{Mode, NetworkAttachment, RestartCondition, RestartPolicy, ServiceSpec, UpdateOrder},
     task::{Slot, TaskState},
@@ -72,19 +72,6 @@ fn a_slot_keeps_its_address_through_crashes_reboots_drains_updates_and_rollbacks
         assert_eq!(addresses(&lab, db), before, "{what}");
         assert!(lab.state.reservations.is_unused(), "running tasks need no rows after {what}");
     }
-}
-
-#[test]
-fn below_the_level_each_task_gets_a_new_address() {
-    let mut lab = Lab::at(Level(7), 1);
-    let blue = lab.network("blue", "10.1.0.0/24");
-    let db = lab.create("db", 1, |spec| spec.networks = vec![blue]);
-    lab.settle_in_time();
-    let before = addresses(&lab, db);
-    lab.report(first(&lab, db).id, TaskState::Failed);
-    assert!(lab.state.reservations.is_unused());
-    lab.settle_in_time();
-    assert_ne!(addresses(&lab, db), before);
 }
 
 #[test]

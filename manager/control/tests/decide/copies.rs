@@ -1,7 +1,7 @@
 //! Which upload the assignment names for a writable copy.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     copy::{CopyAssignment, FileStatus, Sent, Statuses},
     service::{Mount, RestartCondition, ServiceSpec},
     setting::{ONE_OFF, SENT_FILES},
@@ -132,11 +132,4 @@ fn what_git_says_changes_no_service_and_no_rollback() {
     assert_eq!(assigned(&lab).unwrap().sent, sent("1", FileStatus::Ignored));
     change(&mut lab, Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
     assert!(lab.state.copies.is_empty());
-}
-
-#[test]
-fn a_cluster_of_an_earlier_level_names_no_files() {
-    let mut lab = Lab::at(Level::FOLLOWS_COMPOSE, 1);
-    up(&mut lab, &[&with("shop_web", "1")]);
-    assert_eq!(assigned(&lab), None);
 }

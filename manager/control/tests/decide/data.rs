@@ -271,18 +271,20 @@ fn a_move_holds_the_task_and_one_that_is_not_renewed_leaves_it_where_it_was() {
 #[test]
 fn a_cluster_of_an_earlier_level_adopts_its_volumes_and_keeps_the_numbers_of_their_slots() {
     let mut lab = Lab::new(3);
-    lab.describe(1, |node| node.level = Level::STARTS_QUIETLY);
-    lab.state.level = Level::STARTS_QUIETLY;
+    lab.describe(1, |node| node.level = Level(4));
+    lab.state.level = Level(4);
     let db = lab.create("db", 3, with_data);
-    lab.settle();
-    // Scale down as a leader of an earlier release did.
+    // A leader of that release logged no claims, and scaled down without regard to data.
+    lab.lead();
+    while lab.agents() {}
     let second = lab.in_slot(db, 2).id;
     lab.propose(Command::Orchestrate {
         changes: vec![shoal_state::TaskChange::Shutdown { task: second, why: String::new() }],
     })
     .unwrap();
     lab.scale(db, 2);
-    lab.settle();
+    while lab.agents() {}
+    lab.propose(Command::Orchestrate { changes: vec![shoal_state::TaskChange::Forget { task: second }] }).unwrap();
     let before = lab.where_live(db);
     assert_eq!((before[1].0.as_str(), lab.state.claims.len()), ("3", 0));
 

@@ -105,7 +105,7 @@ impl Lab {
         let node = &self.state.nodes[&NodeId(node)];
         let stopped = drain::stopped(&self.state, node, force);
         let listed = stopped.iter().map(|it| it.task.id).collect();
-        for command in drain::commands(&self.state, node, &stopped) {
+        for command in drain::commands(node, &stopped) {
             self.propose(command).unwrap();
         }
         listed

@@ -325,9 +325,9 @@ fn a_task_whose_node_no_longer_meets_a_constraint_moves() {
 #[test]
 fn the_level_is_raised_before_anything_else_once_every_host_knows_it() {
     let mut lab = Lab::new(2);
-    lab.state.level = Level(0);
+    lab.state.level = Level::OLDEST;
     for node in [1, 2] {
-        lab.state.nodes.get_mut(&NodeId(node)).unwrap().description.level = Level(0);
+        lab.state.nodes.get_mut(&NodeId(node)).unwrap().description.level = Level::OLDEST;
     }
     lab.create("web", 2, |_| {});
     // The hosts run later versions. The level is raised only to what this leader knows.
@@ -354,7 +354,7 @@ fn a_host_that_is_too_old_for_the_level_gets_no_new_task() {
         lab.propose(Command::DescribeNode { node: NodeId(node), description }).unwrap();
     }
     lab.propose(Command::RaiseLevel { level: Level::KNOWN }).unwrap();
-    let description = described(&lab, 2, Level(0));
+    let description = described(&lab, 2, Level::OLDEST);
     lab.propose(Command::DescribeNode { node: NodeId(2), description }).unwrap();
     let web = lab.create("web", 2, |_| {});
     lab.settle();

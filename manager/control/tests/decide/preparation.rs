@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use shoal_common::{
-    Level, NodeId, ServiceId,
+    NodeId, ServiceId,
     condition::{Condition, Effect},
     finding::Code,
     node::Liveness,
@@ -139,17 +139,6 @@ fn a_preparation_leaves_the_stalled_host_of_a_stop_first_task_only_if_that_is_ex
         let is_right = if leaves { asked == [3 - own] } else { asked.contains(&own) };
         assert!(is_right, "{replicas} replicas, {replace_after:?}: {asked:?}");
     }
-}
-
-#[test]
-fn a_preparation_stays_on_a_stalled_host_below_level_7() {
-    let (mut lab, web) = lab(2, 1, |spec| spec.update.order = UpdateOrder::StartFirst);
-    (1..=2).for_each(|node| lab.describe(node, |it| it.level = Level::HAS_SNAPSHOTS));
-    lab.state.level = Level::HAS_SNAPSHOTS;
-    deploy(&mut lab, web);
-    let [first] = asked(&lab)[..] else { panic!("one host prepares") };
-    stall(&mut lab, first);
-    assert_eq!(asked(&lab), [first]);
 }
 
 /// Host 1 has stalled and reports nothing. The others finish their preparations.
@@ -389,15 +378,6 @@ fn tasks_that_do_not_serve_go_first_and_need_no_budget() {
     lab.update(web, |spec| spec.container.image = "web:2".to_owned());
     lab.lead_on();
     assert_eq!((asked(&lab), lab.live(web).len()), (vec![], 0));
-}
-
-#[test]
-fn a_cluster_with_an_older_host_updates_as_that_host_expects() {
-    let (mut lab, web) = lab(1, 1, |_| {});
-    lab.describe(1, |description| description.level = Level::STARTS_QUIETLY);
-    lab.state.level = Level::STARTS_QUIETLY;
-    deploy(&mut lab, web);
-    assert_eq!((old(&lab, web), lab.update_status(web).0), (0, U::Completed));
 }
 
 #[test]

@@ -58,7 +58,7 @@ impl Project {
     }
 
     fn spec(&mut self, name: &str) -> ServiceSpec {
-        let (mut spec, is_of_up) = (spec(name, 1), self.lab.state.level >= Level::PROVES_RELEASES && !self.one_in(8));
+        let (mut spec, is_of_up) = (spec(name, 1), !self.one_in(8));
         spec.labels.insert(STACK.to_owned(), self.name.to_string());
         spec.container.labels.clone_from(&spec.labels);
         if is_of_up {
@@ -116,7 +116,6 @@ impl Project {
         let is_for_one_off = is_partial && self.one_in(3);
         let spec = Box::new(StackSpec { services, is_partial, is_for_one_off, ..StackSpec::default() });
         let unnamed = self.pick(&[None, Some(UnnamedVolumes::Keep), Some(UnnamedVolumes::Discard)]);
-        let unnamed = unnamed.filter(|_| self.lab.state.level >= Level::KNOWS_MOUNTS);
         let prune = !is_partial && self.one_in(2);
         self.propose(Command::DeployStack { name: self.name.clone(), spec, prune, unnamed, commit: None });
     }
@@ -131,9 +130,7 @@ impl Project {
         let is_stopped = |lab: &Lab, name: &str| Some(lab.state.find_service(name)?.spec.is_stopped());
         let stopped = Vec::from_iter(SERVICES.into_iter().filter(|name| is_stopped(&self.lab, name) == Some(true)));
         let to = self.pick(&[None, None, Some(1), Some(3)]);
-        if !self.propose(Command::RollBackStack { name: self.name.clone(), to })
-            || self.lab.state.level < Level::TAKES_OVER
-        {
+        if !self.propose(Command::RollBackStack { name: self.name.clone(), to }) {
             return Ok(());
         }
         self.stops_kept += usize::from(!stopped.is_empty());
@@ -208,7 +205,7 @@ impl Project {
 }
 
 fn run(seed: u64) -> Result<usize, String> {
-    let lab = Lab::at(Level(Level::KNOWN.0 - u32::from(seed.is_multiple_of(3))), HOSTS);
+    let lab = Lab::at(if seed.is_multiple_of(3) { Level::OLDEST } else { Level::KNOWN }, HOSTS);
     let mut project = Project { lab, random: Random(seed), name: "shop".parse().unwrap(), stops_kept: 0 };
     project.deploy();
     (0..STEPS).try_for_each(|nth| project.step().map_err(|why| format!("step {nth}: {why}")))?;

@@ -1,4 +1,4 @@
-use shoal_common::{Level, task::TaskState};
+use shoal_common::task::TaskState;
 use shoal_control::{BATCH_CHANGES, ENTRY_CHANGES};
 use shoal_state::{Command, TaskChange};
 
@@ -111,24 +111,20 @@ fn slots(lab: &Lab, service: shoal_common::ServiceId) -> Vec<String> {
 
 #[test]
 fn a_slot_above_the_replica_count_keeps_its_number() {
-    for (level, expected) in [(Level::KNOWN, ["1", "4"]), (Level::PULLS_FIRST, ["1", "2"])] {
-        for end in 0..4 {
-            let (mut lab, web) = with_a_gap(|_| {});
-            lab.describe(1, |node| node.level = level);
-            lab.state.level = level;
-            let high = lab.in_slot(web, 4).id;
-            let node = lab.in_slot(web, 4).node.unwrap().0;
-            match end {
-                0 => lab.report(high, TaskState::Failed),
-                1 => lab.liveness(node, shoal_common::node::Liveness::Down),
-                2 => lab.availability(node, shoal_common::node::Availability::Drain),
-                3 => lab.update(web, |spec| spec.container.image = "busybox:2".to_owned()),
-                _ => unreachable!("four ways to end"),
-            }
-            lab.settle_in_time();
-            assert_eq!(slots(&lab, web), expected, "way {end}");
-            assert_eq!(lab.running(web).len(), 2);
+    for end in 0..4 {
+        let (mut lab, web) = with_a_gap(|_| {});
+        let high = lab.in_slot(web, 4).id;
+        let node = lab.in_slot(web, 4).node.unwrap().0;
+        match end {
+            0 => lab.report(high, TaskState::Failed),
+            1 => lab.liveness(node, shoal_common::node::Liveness::Down),
+            2 => lab.availability(node, shoal_common::node::Availability::Drain),
+            3 => lab.update(web, |spec| spec.container.image = "busybox:2".to_owned()),
+            _ => unreachable!("four ways to end"),
         }
+        lab.settle_in_time();
+        assert_eq!(slots(&lab, web), ["1", "4"], "way {end}");
+        assert_eq!(lab.running(web).len(), 2);
     }
 }
 

@@ -121,10 +121,3 @@ fn nothing_says_that_a_sidecar_has_worked_in_a_task_from_before_the_upgrade() {
     lab.pass(MINUTE);
     assert!(survives(&mut lab, web, new_image, &["proxy"]));
 }
-
-#[test]
-fn no_sidecar_fails_an_update_below_level_8() {
-    let (mut lab, web) = lab(Level(7));
-    lab.pass(MINUTE);
-    assert!(survives(&mut lab, web, new_image, &["proxy"]));
-}

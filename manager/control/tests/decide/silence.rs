@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use shoal_common::{
-    Level, LogIndex, NodeId, ServiceId, Timestamp,
+    LogIndex, NodeId, ServiceId, Timestamp,
     assignment::LeaseTerm,
     directory::DataKind,
     node::Liveness,
@@ -31,23 +31,19 @@ fn node(task: &Task) -> u64 {
 
 #[test]
 fn a_stateless_task_gets_a_successor_whatever_the_restart_policy() {
-    for level in [Level::KNOWN, Level::PULLS_FIRST] {
-        let mut lab = Lab::new(3);
-        lab.describe(1, |node| node.level = level);
-        lab.state.level = level;
-        let web = lab.create("web", 6, |spec| spec.restart.condition = RestartCondition::None);
-        lab.settle();
-        lab.liveness(3, Liveness::Down);
-        lab.settle();
-        assert_eq!(lab.tasks(web).iter().filter(|task| task.gets_traffic() && node(task) != 3).count(), 6);
-        assert!(lab.tasks(web).iter().all(|task| node(task) != 3 || !task.gets_traffic()));
-        lab.settle_in_time();
-        assert_eq!(lab.tasks(web).iter().filter(|task| task.status.state == TaskState::Orphaned).count(), 2);
-        let live = lab.where_live(web);
-        lab.liveness(3, Liveness::Ready);
-        lab.settle_in_time();
-        assert_eq!(lab.where_live(web), live, "nothing moves back by itself");
-    }
+    let mut lab = Lab::new(3);
+    let web = lab.create("web", 6, |spec| spec.restart.condition = RestartCondition::None);
+    lab.settle();
+    lab.liveness(3, Liveness::Down);
+    lab.settle();
+    assert_eq!(lab.tasks(web).iter().filter(|task| task.gets_traffic() && node(task) != 3).count(), 6);
+    assert!(lab.tasks(web).iter().all(|task| node(task) != 3 || !task.gets_traffic()));
+    lab.settle_in_time();
+    assert_eq!(lab.tasks(web).iter().filter(|task| task.status.state == TaskState::Orphaned).count(), 2);
+    let live = lab.where_live(web);
+    lab.liveness(3, Liveness::Ready);
+    lab.settle_in_time();
+    assert_eq!(lab.where_live(web), live, "nothing moves back by itself");
 }
 
 #[test]

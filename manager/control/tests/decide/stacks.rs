@@ -1,7 +1,7 @@
 //! What deploys do to data: services that share files, renamed services, and schedules of snapshots.
 
 use shoal_common::{
-    Level, NodeId, ServiceId,
+    NodeId, ServiceId,
     data::SlotName,
     directory::DataKind,
     label::STACK,
@@ -329,9 +329,6 @@ fn no_deploy_adds_a_second_writer_in_silence() {
     let writer = |name| service(name, 1, vec![mount("book")]);
     up(&mut lab, &[&writer("shop_db")]);
     has(&change(&mut lab, deploy(&[&writer("shop_pg")], false)).unwrap_err(), "deploy with --prune");
-    let level = std::mem::replace(&mut lab.state.level, Level::HAS_SNAPSHOTS);
-    has(&change(&mut lab, deploy(&[&writer("shop_pg")], true)).unwrap_err(), "run 'shoal service rm shop_db' first");
-    lab.state.level = level;
     // Neither of two new services is the clear successor, but both wait for the old writer.
     let said = change(&mut lab, deploy(&[&writer("shop_a"), &writer("shop_b")], true)).unwrap();
     assert!(said.contains("shop_b replaces shop_db") && !said.contains("takes over"), "{said}");
@@ -423,10 +420,6 @@ fn a_schedule_is_kept_or_its_loss_is_named() {
     has(&change(&mut lab, deploy(&[&db(None, None)], true)).unwrap(), "no longer gets a snapshot every 1h");
     lab.state = removed;
     has(&up(&mut lab, &[&db(Some(1), None)]), "kept for 14d instead of for 365d");
-    // Below level 7, a deploy takes the file's policy.
-    up(&mut lab, &[&long]);
-    lab.state.level = Level::HAS_SNAPSHOTS;
-    has(&change(&mut lab, deploy(&[&db(None, None)], true)).unwrap(), "no longer gets a snapshot");
 }
 
 fn run(lab: &mut Lab, base: &ServiceSpec) -> ServiceId {

@@ -1,7 +1,7 @@
 //! What follows from the mounts that hosts report: volumes without a name, and disks.
 
 use shoal_common::{
-    Level, NodeId, ServiceId, TaskId,
+    NodeId, ServiceId, TaskId,
     data::VolumeInstanceId,
     directory::DataKind,
     inventory::Inventory,
@@ -149,24 +149,6 @@ fn a_rename_that_would_leave_the_volume_behind_needs_a_prune() {
 }
 
 #[test]
-fn a_rename_below_level_7_names_the_volume_that_it_leaves_behind() {
-    let mut lab = Lab::new(1);
-    lab.describe(1, |it| it.level = Level::HAS_SNAPSHOTS);
-    lab.state.level = Level::HAS_SNAPSHOTS;
-    let db = deploy(&mut lab, None, |_| {});
-    lab.settle();
-    let old = only(&lab, db).id;
-    let volume = writes(&mut lab, old);
-    let spec = ServiceSpec { name: "shop_pg".parse().unwrap(), ..lab.service(db).spec.clone() };
-    let services = vec![StackService { spec, networks: Vec::new(), after: Vec::new(), fixed: Default::default() }];
-    let (before, spec) = (lab.state.clone(), Box::new(StackSpec { services, ..StackSpec::default() }));
-    lab.propose(Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None, commit: None })
-        .unwrap();
-    let said = Consequences::of(&before, &lab.state).warnings.concat();
-    assert!(said.contains(&format!("no new service gets its volume {volume}")), "{said}");
-}
-
-#[test]
 fn a_new_service_with_another_command_gets_no_data_of_a_pruned_one() {
     let mut lab = Lab::new(3);
     let db = deploy(&mut lab, None, |_| {});
@@ -184,10 +166,8 @@ fn a_new_service_with_another_command_gets_no_data_of_a_pruned_one() {
 }
 
 /// A service whose task runs on the host that is the worst choice for a task without data.
-fn on_a_busy_host(level: Level) -> (Lab, ServiceId, Task) {
+fn on_a_busy_host() -> (Lab, ServiceId, Task) {
     let mut lab = Lab::new(3);
-    (1..=3).for_each(|node| lab.describe(node, |it| it.level = level));
-    lab.state.level = level;
     let db = deploy(&mut lab, None, |_| {});
     lab.settle();
     let old = only(&lab, db);
@@ -199,31 +179,27 @@ fn on_a_busy_host(level: Level) -> (Lab, ServiceId, Task) {
 }
 
 #[test]
-fn two_tasks_never_share_a_written_volume_at_any_level() {
-    for level in [Level::KNOWN, Level::HAS_SNAPSHOTS] {
-        let (mut lab, db, old) = on_a_busy_host(level);
-        writes(&mut lab, old.id);
-        release(&mut lab, UpdateOrder::StartFirst);
-        lab.lead_on();
-        assert!(lab.live(db).is_empty(), "level {level}: {:?}", lab.live(db));
-        lab.settle_in_time();
-        assert_eq!(only(&lab, db).node, old.node, "level {level}");
-    }
+fn two_tasks_never_share_a_written_volume() {
+    let (mut lab, db, old) = on_a_busy_host();
+    writes(&mut lab, old.id);
+    release(&mut lab, UpdateOrder::StartFirst);
+    lab.lead_on();
+    assert!(lab.live(db).is_empty(), "{:?}", lab.live(db));
+    lab.settle_in_time();
+    assert_eq!(only(&lab, db).node, old.node);
 }
 
 #[test]
-fn a_volume_that_is_reported_after_another_host_has_prepared_gets_the_next_task_at_any_level() {
-    for level in [Level::KNOWN, Level::HAS_SNAPSHOTS] {
-        let (mut lab, db, old) = on_a_busy_host(level);
-        // With a new image, the task would stay on its host anyway.
-        deploy(&mut lab, None, |spec| spec.container.env = [("A".to_owned(), "1".to_owned())].into());
-        lab.lead_on();
-        assert_ne!(Some(lab.state.preparations[&(db, old.slot)].node), old.node, "level {level}");
-        assert_eq!(lab.state.tasks[&old.id].desired, DesiredState::Shutdown);
-        writes(&mut lab, old.id);
-        lab.settle_in_time();
-        assert_eq!(only(&lab, db).node, old.node, "level {level}");
-    }
+fn a_volume_that_is_reported_after_another_host_has_prepared_gets_the_next_task() {
+    let (mut lab, db, old) = on_a_busy_host();
+    // With a new image, the task would stay on its host anyway.
+    deploy(&mut lab, None, |spec| spec.container.env = [("A".to_owned(), "1".to_owned())].into());
+    lab.lead_on();
+    assert_ne!(Some(lab.state.preparations[&(db, old.slot)].node), old.node);
+    assert_eq!(lab.state.tasks[&old.id].desired, DesiredState::Shutdown);
+    writes(&mut lab, old.id);
+    lab.settle_in_time();
+    assert_eq!(only(&lab, db).node, old.node);
 }
 
 #[test]

@@ -262,7 +262,7 @@ fn a_rollback_is_complete_only_when_its_tasks_run_and_its_cause_is_known_after_a
     }
     assert_eq!((lab.update_status(web).0, lab.running(web).len()), (U::RollbackCompleted, 1));
 
-    lab.state.level = shoal_common::Level::STARTS_QUIETLY;
+    lab.state.level = shoal_common::Level(4);
     let mut service = lab.service(web).clone();
     std::sync::Arc::make_mut(&mut service.earlier[0]).has_failed = false;
     lab.state.services.insert(web, service);

@@ -1,5 +1,5 @@
 use shoal_common::{
-    Level, NodeId, Timestamp,
+    NodeId, Timestamp,
     finding::Code,
     node::Availability,
     service::{Job, Mode, RestartCondition, UpdateState},
@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     ClusterSnapshot,
-    fixture::{apply, cluster_at, create, report, spec, start},
+    fixture::{apply, create, report, spec, start},
 };
 
 fn set(hook: Hook) -> Command {
@@ -28,7 +28,7 @@ fn set(hook: Hook) -> Command {
 }
 
 fn cluster() -> State {
-    let mut state = cluster_at(Level::NOTIFIES);
+    let mut state = crate::fixture::cluster();
     apply(&mut state, set(Hook::Notify));
     state
 }

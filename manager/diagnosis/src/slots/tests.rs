@@ -1,5 +1,5 @@
 use shoal_common::{
-    Level, NodeId, ServiceId, Timestamp,
+    NodeId, ServiceId, Timestamp,
     directory::{DataKind, HostPath},
     lan::LanReport,
     node::{Availability, Liveness, NodeDescription, Role},
@@ -14,7 +14,7 @@ use std::time::Duration;
 use crate::{
     ClusterSnapshot,
     findings::findings,
-    fixture::{apply, cluster_at, create, report, spec},
+    fixture::{apply, cluster, create, report, spec},
     overview,
 };
 
@@ -44,7 +44,7 @@ impl Cluster {
     }
 
     fn unplaced(replicas: u32, change: impl FnOnce(&mut ServiceSpec)) -> Self {
-        let (mut state, mut spec) = (cluster_at(Level::KNOWN), spec(Mode::Replicated { replicas }));
+        let (mut state, mut spec) = (cluster(), spec(Mode::Replicated { replicas }));
         spec.restart.delay = Duration::ZERO;
         change(&mut spec);
         let service = create(&mut state, spec);

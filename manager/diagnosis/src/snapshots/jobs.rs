@@ -37,14 +37,11 @@ fn depends_on(services: &[StackService], job: &Name, restored: &BTreeSet<Name>) 
 
 #[cfg(test)]
 mod tests {
-    use shoal_common::{
-        Level,
-        service::{Mode, RestartCondition},
-    };
+    use shoal_common::service::{Mode, RestartCondition};
     use shoal_state::{Command, StackSpec};
 
     use super::*;
-    use crate::fixture::{apply, cluster_at, spec};
+    use crate::fixture::{apply, cluster, spec};
 
     #[test]
     fn only_an_awaited_job_that_needs_the_restored_service_is_named() {
@@ -64,7 +61,7 @@ mod tests {
             service("shop_reset", true, &[("shop_db", Milestone::Started)]),
             service("shop_web", false, &[("shop_migrate", Milestone::Completed)]),
         ];
-        let (mut state, name) = (cluster_at(Level::KNOWN), "shop".parse().unwrap());
+        let (mut state, name) = (cluster(), "shop".parse().unwrap());
         let spec = Box::new(StackSpec { services, ..StackSpec::default() });
         apply(&mut state, Command::DeployStack { name, spec, prune: false, unnamed: None, commit: None });
         for (slot, count) in [("shop_db.1", 1), ("shop_pool.1", 1), ("shop_migrate.1", 1), ("shop_web.1", 0)] {

@@ -209,7 +209,7 @@ fn fault(repository: &Repository, is_read_only: bool, now: Timestamp) -> Option<
 #[cfg(test)]
 mod tests {
     use shoal_common::{
-        Level, NodeId,
+        NodeId,
         data::VolumeInstanceId,
         file::Content,
         inventory::Inventory,
@@ -221,12 +221,12 @@ mod tests {
     use shoal_state::{Command, SnapshotChange, TaskChange};
 
     use super::*;
-    use crate::fixture::{apply, cluster_at, create, spec, start};
+    use crate::fixture::{apply, cluster, create, spec, start};
 
     #[test]
     fn one_schedule_is_enough_for_a_volume_that_two_services_share() {
         for (every, warnings) in [(None, 2), (Some(Duration::ZERO), 1), (Some(Duration::from_secs(3600)), 0)] {
-            let (mut state, volume): (_, VolumeName) = (cluster_at(Level::KNOWN), "files".parse().unwrap());
+            let (mut state, volume): (_, VolumeName) = (cluster(), "files".parse().unwrap());
             let access = Access::new("/backup".to_owned(), [(PASSWORD.to_owned(), "x".repeat(16))].into()).unwrap();
             let change = Box::new(SnapshotChange::SetUp { access, seed: Content(vec![1]), location: None });
             apply(&mut state, Command::ChangeSnapshots { change });

@@ -1,7 +1,7 @@
 //! Keeps a log that has lost committed entries apart from one that has them. Raft assumes that no disk goes back in time, and
 //! would mix the two.
 
-use shoal_common::{Level, finding::Code};
+use shoal_common::finding::Code;
 use shoal_state::{Command, Proposal};
 use std::sync::{
     Arc,
@@ -39,15 +39,12 @@ impl Consensus {
     pub(super) async fn begin_timeline(&self, first: &Logged) -> Result<(), LeaderError> {
         let Guard { timeline, has_begun, has_replayed, .. } = &self.0.history;
         // A process may lead before it has applied its own log, and does not know the level until then.
-        if !has_replayed.load(Ordering::Relaxed) && self.state().borrow().level < Level::HAS_TIMELINES {
+        if !has_replayed.load(Ordering::Relaxed) && !self.state().borrow().has_timelines() {
             let (index, mut applied) = (self.read_index_as_leader().await?, self.0.published.applied.subscribe());
             let _ = applied.wait_for(|at| at.is_some_and(|at| at >= index)).await;
             has_replayed.store(true, Ordering::Relaxed);
         }
-        if has_begun.load(Ordering::Relaxed)
-            || self.state().borrow().level < Level::HAS_TIMELINES
-            || mutant!(NoTimelines)
-        {
+        if has_begun.load(Ordering::Relaxed) || !self.state().borrow().has_timelines() || mutant!(NoTimelines) {
             return Ok(());
         }
         let command = Command::BeginTimeline { id: *timeline };

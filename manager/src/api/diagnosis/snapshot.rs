@@ -121,10 +121,9 @@ pub(super) async fn take(
     }
 }
 
-/// Asks hosts that have sent no health report whether they have a session. Those of earlier releases cannot say.
+/// Asks hosts that have sent no health report whether they have a session.
 async fn without_session(manager: &Manager, nodes: impl Iterator<Item = &Node>) -> BTreeMap<NodeId, String> {
-    let can_say =
-        |node: &&Node| node.machine().is_some() && node.description.level >= shoal_common::Level::KNOWS_MACHINES;
+    let can_say = |node: &&Node| node.description.level >= shoal_common::Level::OLDEST && node.machine().is_some();
     let ask = |node: &Node| {
         let to = (node.id, node.description.control_addr);
         async move {

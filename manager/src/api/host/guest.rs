@@ -1,7 +1,7 @@
 //! Registers and releases a host's containers of other runtimes.
 
 use shoal_common::{
-    Invalid, Level, Mtu, NodeId, WorkloadId,
+    Invalid, Mtu, NodeId, WorkloadId,
     guest::{GuestKey, GuestSpec, NO_MOVED_MACVLAN, Wiring},
     network::Driver,
     port::PortSpec,
@@ -45,7 +45,7 @@ pub(super) async fn take(
             // It names them again for the endpoint that should have them, and a real conflict shows then.
             let has_them =
                 |other: &GuestSpec| other.wiring == spec.wiring && other.ports == spec.ports && other.key != spec.key;
-            if state.level >= Level::KNOWS_WAYS && state.guests_of_node(node).any(|it| has_them(&it.assigned.spec)) {
+            if state.guests_of_node(node).any(|it| has_them(&it.assigned.spec)) {
                 spec.ports.clear();
             }
         }
@@ -61,14 +61,13 @@ pub(super) async fn take(
     Ok(pb::TakeGuestReply { id: id.0, mtu: mtu.map_or(0, Mtu::get) })
 }
 
-/// Below level 7, a guest keeps the ports that it was taken with.
 async fn publish(manager: &Manager, caller: Caller, spec: pb::GuestSpec) -> Result<pb::TakeGuestReply, Refusal> {
     let key = GuestKey { container: spec.container.parse()?, link: spec.link.parse()? };
     let ports = spec.ports.into_iter().map(PortSpec::try_from).collect::<Result<Vec<_>, _>>()?;
     let state = caller.read(manager).await?;
     let guest = state.find_guest(caller.node, &key).ok_or_else(|| find::unknown("guest", &key.to_string()))?;
     let id = guest.id;
-    if state.level >= Level::KNOWS_WAYS && guest.assigned.spec.ports != ports {
+    if guest.assigned.spec.ports != ports {
         let make = |_: &CallerState| Ok((Command::PublishGuest { guest: id, ports: ports.clone() }, ()));
         write_on(manager, caller, new_request(), Some(caller.read_here(manager)), 1, make).await?;
     }

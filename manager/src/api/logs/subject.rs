@@ -1,7 +1,7 @@
 //! The subject of a log request: the containers of a service or of one task, their sidecars, or the proxies.
 
 use shoal_common::{
-    Level, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
+    Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
     node::Liveness,
     task::{LOGS_KEPT_FOR, Slot, TaskState},
 };
@@ -87,9 +87,8 @@ impl Subject {
                 .collect();
         }
         let begins = |task: &Task| matches!(task.status.state, TaskState::Preparing | TaskState::Starting);
-        // A task counts as starting until its first health check passes, so it may already have a log. Below `PULLS_FIRST`, a
-        // host does not wait for the container of a followed task, so asking too early would lose the log.
-        let may_start = early || (self.sidecar.is_empty() && state.level >= Level::PULLS_FIRST);
+        // A task counts as starting until its first health check passes, so it may already have a log.
+        let may_start = early || self.sidecar.is_empty();
         let of_task = |task: &Task| {
             let is_there = has_started(task)
                 || (may_start && task.status.state == TaskState::Starting)

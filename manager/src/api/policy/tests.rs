@@ -1,5 +1,5 @@
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     policy::PolicyMode,
     service::{Mode, ServiceSpec},
     task::Slot,
@@ -11,7 +11,7 @@ use shoal_state::{Command, command::UserChange};
 use super::*;
 use crate::{
     dispatcher::flows::news,
-    fixture::{BLUE, apply, cluster_at, create, spec, start},
+    fixture::{BLUE, apply, cluster, create, spec, start},
 };
 
 fn service(name: &str, from: &[&str]) -> ServiceSpec {
@@ -21,7 +21,7 @@ fn service(name: &str, from: &[&str]) -> ServiceSpec {
 
 /// Blue learns. Of its services, shop_db and bank_api have a task on w2.
 fn learning() -> State {
-    let mut state = cluster_at(Level::KNOWN);
+    let mut state = cluster();
     for (name, from, node) in [("shop_db", &["shop_web:5432"][..], 2), ("shop_web", &[], 0), ("bank_api", &[], 2)] {
         let id = create(&mut state, service(name, from));
         if node != 0 {

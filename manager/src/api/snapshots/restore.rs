@@ -1,6 +1,6 @@
 //! The call that restores a slot: it chooses the snapshots, and logs the request.
 
-use shoal_common::{Invalid, Level, Name, NodeId, data::SlotName, snapshot::SnapshotId, unnamed::TaskPath};
+use shoal_common::{Invalid, Name, NodeId, data::SlotName, snapshot::SnapshotId, unnamed::TaskPath};
 use shoal_control::snapshots::{
     catalog::Catalog,
     choice::{self, Choice, Occasion},
@@ -52,42 +52,37 @@ impl Snapshots {
         drop(assumed);
         if unwritten.iter().any(|(slot, ..)| *slot == restore.slot) {
             // Only the volumes that get data are claimed, so that the others go on following their image.
-            let gets_data = |at: &TaskPath| plan.iter().any(|it| it.volumes.contains_key(&at.volume(&restore.slot)));
+            let gets_data = |at: &TaskPath| plan.volumes.contains_key(&at.volume(&restore.slot));
             let paths = unwritten.into_iter().filter(|(slot, at, _)| *slot == restore.slot && gets_data(at));
             asking = asking.prepare(&restore.slot, paths.map(|(_, at, _)| at).collect()).await?;
             (plan, warnings) = self.plan(&asking.state, asking.state.whole(), &restore).await?;
         }
         let Restore { slot, snapshot, to, from: _ } = restore;
         let slots = vec![slot.to_string()];
-        let logged =
-            asking.log(id, Action::Restore, SnapshotChange::RequestRestore { slot, snapshot, to, plan }).await?;
+        let logged = asking
+            .log(id, Action::Restore, SnapshotChange::RequestRestore { slot, snapshot, to, plan: Some(plan) })
+            .await?;
         Ok(pb::SnapshotRequest { slots, warnings, ..logged })
     }
 
-    /// The plan and its warnings. Below level 7 there is no plan, and the host chooses the snapshot.
+    /// The plan and its warnings.
     async fn plan(
         &self,
         seen: &CallerState,
         state: &State,
         restore: &Restore,
-    ) -> Result<(Option<RestorePlan>, Vec<String>), Status> {
+    ) -> Result<(RestorePlan, Vec<String>), Status> {
         let slot = &restore.slot;
         let refusal = |mut why: String| {
             seen.redact([&mut why]);
             Status::failed_precondition(why)
         };
         restore_target(state, slot, restore.to).map_err(|why| refusal(format!("cannot restore {slot}: {why}")))?;
-        if state.level < Level::KNOWS_HISTORIES {
-            return match restore.from {
-                None => Ok((None, Vec::new())),
-                Some(_) => Err(refusal("--from needs this version of Shoal on all hosts: see 'shoal node ls'".into())),
-            };
-        }
         let chosen = self.choose(seen, state, restore).await;
         let Choice { plan, mut notes } =
             chosen.map_err(|why| refusal(format!("cannot restore {slot}, and its data is unchanged: {why}")))?;
         seen.redact(&mut notes);
-        Ok((Some(plan), notes))
+        Ok((plan, notes))
     }
 
     async fn choose(&self, seen: &CallerState, state: &State, restore: &Restore) -> Result<Choice, String> {

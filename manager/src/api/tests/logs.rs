@@ -1,9 +1,8 @@
 //! Logs of a service with tasks on several hosts.
 
 use futures::StreamExt;
-use shoal_common::{Level, NodeId, node::NodeDescription, task::TaskState};
+use shoal_common::{NodeId, task::TaskState};
 use shoal_proto::pb::{self, control_server::Control as _};
-use shoal_state::Command;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::net::TcpListener;
 use tonic::{Code, Request, Status};
@@ -81,11 +80,6 @@ async fn the_history_of_a_slot_comes_first_and_only_from_its_own_hosts() {
     drop(closed);
     stage.network("blue", "").await.unwrap();
     let web = stage.create("web", "").await.unwrap().id;
-    for node in stage.manager.consensus.read().await.unwrap().nodes.values() {
-        let description = NodeDescription { level: Level::KNOWN, ..NodeDescription::clone(&node.description) };
-        stage.propose(Command::DescribeNode { node: node.id, description }).await;
-    }
-    stage.propose(Command::RaiseLevel { level: Level::KNOWN }).await;
     for (slot, node) in [(1, w2), (2, away)] {
         stage.report(node, stage.start(web, slot, node).await, TaskState::Failed).await;
     }

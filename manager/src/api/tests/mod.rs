@@ -299,6 +299,7 @@ async fn a_drain_stops_the_tasks_that_it_has_named_and_a_forced_one_all() {
     };
     refused(update(pb::Availability::Pause, true).await, Code::InvalidArgument, "only a drain");
     assert_eq!(update(pb::Availability::Drain, false).await.unwrap(), ["db.1"]);
-    assert_eq!(update(pb::Availability::Drain, true).await.unwrap(), ["web.1"]);
+    // The database runs on while the task that may need it has not moved.
+    assert_eq!(update(pb::Availability::Drain, true).await.unwrap(), ["web.1", "db.1"]);
     assert!(stage.manager.consensus.read().await.unwrap().tasks.values().all(|task| !task.is_live()));
 }

@@ -53,7 +53,8 @@ fn a_network_lists_all_holders_of_its_addresses() {
     assert_ne!(shown.users[1].mac, "");
     let subnet = &shown.subnets[0];
     assert_eq!((subnet.subnet.as_str(), subnet.gateway.as_str()), ("10.0.0.0/24", "10.0.0.1"));
-    assert_eq!((subnet.addresses.as_str(), subnet.used), ("253", 2));
+    // The empty slot keeps its address.
+    assert_eq!((subnet.addresses.as_str(), subnet.used, reservations(&state, BLUE).len()), ("253", 3, 1));
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! The answers to recent requests, so that a repeated request changes nothing.
 
-use shoal_common::Level;
-
 use crate::{
     command::RequestId,
+    migration,
     reply::{Outcome, Reply},
     state::State,
 };
@@ -23,7 +22,7 @@ fn listed_bytes(outcome: &Outcome) -> usize {
 
 impl State {
     pub(super) fn remember(&mut self, id: RequestId, outcome: Outcome) {
-        if self.level >= Level::LIMITS_ANSWERS && listed_bytes(&outcome) > 0 {
+        if self.level >= migration::LIMITS_ANSWERS && listed_bytes(&outcome) > 0 {
             self.forget_lists_beyond(LISTED_BYTES.saturating_sub(listed_bytes(&outcome)));
         }
         self.answers.insert(id, outcome.into());
@@ -63,7 +62,9 @@ mod tests {
     fn large_answers_make_room_for_each_other_from_their_level_on() {
         let change = StackChange { kind: "service".to_owned(), name: "x".repeat(48), did: Did::Created };
         let quarter = Reply::Stack(vec![change; LISTED_BYTES / 4 / (OBJECT_BYTES + 48)]);
-        for (level, kept) in [(Level(6), &[0, 1, 2, 3, 4, 5, 6][..]), (Level::LIMITS_ANSWERS, &[0, 3, 4, 5, 6])] {
+        for (level, kept) in
+            [(shoal_common::Level(6), &[0, 1, 2, 3, 4, 5, 6][..]), (migration::LIMITS_ANSWERS, &[0, 3, 4, 5, 6])]
+        {
             let mut state = State { level, ..State::default() };
             state.remember(RequestId(0), Ok(Reply::Done));
             (1..=6).for_each(|id| state.remember(RequestId(id), Ok(quarter.clone())));

@@ -14,6 +14,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use super::{Entry, not_found};
 use crate::{
     command::ContainerReport,
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{Container, State},
 };
@@ -232,7 +233,7 @@ impl State {
             return Err(Rejection::NeverConnected { container: container.spec.name, stack: stack.to_owned() });
         }
         self.join(&mut container, attachment)?;
-        if self.level >= shoal_common::Level::KNOWS_LANS && !container.connected_late.contains(&attachment.network) {
+        if self.level >= migration::KNOWS_LANS && !container.connected_late.contains(&attachment.network) {
             container.connected_late.push(attachment.network);
         }
         let start = container.start;

@@ -1,7 +1,7 @@
 //! Secrets and configs. Each new content is a version, which is kept for as long as a service may need it.
 
 use shoal_common::{
-    Invalid, Level, Name, ServiceId, TaskId,
+    Invalid, Name, ServiceId, TaskId,
     file::{Content, FileKind, FileMount, FileName},
     name::Labels,
     service::ServiceSpec,
@@ -14,6 +14,7 @@ use std::{
 
 use super::{Entry, not_found};
 use crate::{
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{File, FileVersion, Service, ServiceKey, State, Task, TaskSpec},
 };
@@ -135,7 +136,7 @@ impl State {
                 return Err(Rejection::FileInUse { kind, name: name.clone(), users: users.join(", ") });
             }
             let file = self.files.remove(&key).ok_or_else(|| unknown(&key))?;
-            if self.level >= Level::KEEPS_VERSIONS && self.rollbacks_with(&key).next().is_some() {
+            if self.level >= migration::KEEPS_VERSIONS && self.rollbacks_with(&key).next().is_some() {
                 self.removed_files.insert(key.clone(), file);
             }
             self.disown_file(&key);
@@ -170,7 +171,7 @@ impl State {
         if spec.files().next().is_none() {
             return Ok(spec);
         }
-        let service = self.services.named(spec.name.as_str()).filter(|_| self.level >= Level::KEEPS_VERSIONS);
+        let service = self.services.named(spec.name.as_str()).filter(|_| self.level >= migration::KEEPS_VERSIONS);
         for mount in spec.to_mut().files_mut() {
             let key = (mount.kind, mount.name.clone());
             let file = self.files.get(&key).ok_or_else(|| unknown(&key))?;

@@ -1,7 +1,7 @@
 //! The `auth` and `allow` of routes, and the files that proxies get for routes.
 
 use shoal_common::{
-    Invalid, Level, Name, ServiceId,
+    Invalid, Name, ServiceId,
     file::{FileKind, FileName},
     route::{self, Route, passwords},
     service::ServiceSpec,
@@ -10,6 +10,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     command::{FileSpec, StackSpec},
+    migration,
     reply::Rejection,
     state::{Service, Stack, State},
     table::{key_of, sides},
@@ -57,7 +58,7 @@ impl State {
             new.is_some_and(|new| new.leaving.is_some() && old.is_none_or(|old| old.leaving != new.leaving))
         };
         let has_changed = !changed.is_empty() || before.stacks.diff(&self.stacks).any(|row| prunes(sides(&row)));
-        if self.level < Level::HAS_ROUTE_OPTIONS || (!has_changed && files.is_empty()) {
+        if self.level < migration::HAS_ROUTE_OPTIONS || (!has_changed && files.is_empty()) {
             return Ok(());
         }
         if has_changed && self.routes().any(|(_, route)| route.weight.is_some()) {

@@ -15,11 +15,12 @@ pub(crate) mod stack;
 mod team;
 mod upload;
 
-use shoal_common::{Level, LogIndex};
+use shoal_common::LogIndex;
 use std::sync::Arc;
 
 use crate::{
     command::{Command, Entry, Proposal},
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{Record, State},
 };
@@ -91,7 +92,7 @@ impl State {
         self.follow_stack_labels(entry, &proposal.command, &reply);
         self.list_release(before, proposal, &reply);
         self.pass_names(before)?;
-        if self.level >= Level::CONFINES_TEAMS {
+        if self.level >= migration::CONFINES_TEAMS {
             rights.map_or(Ok(()), |rights| rights.permit_effect(self, entry.at))?;
             self.own_defined_volumes(before, &proposal.command, rights)?;
             self.check_reused_names(before)?;

@@ -25,6 +25,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Entry, not_found};
 use crate::{
     ipam::addresses::{guest_holder, lease_holder},
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{KeyTurn, Network, State},
 };
@@ -71,7 +72,7 @@ impl State {
             self.cluster_mut()?.keys = KeyTurn { turn: Turn(1), since: entry.at };
         }
         let id = NetworkId(self.next_id());
-        let has_barrier = spec.host_access && self.level >= shoal_common::Level::HAS_BARRIERS;
+        let has_barrier = spec.host_access && self.level >= migration::HAS_BARRIERS;
         let network = Network { id, spec, vni, pools, created: entry.at, has_barrier };
         self.check_host_access(&network)?;
         self.networks.insert(id, network);

@@ -4,7 +4,7 @@
 mod certificate;
 
 use shoal_common::{
-    Invalid, Level, NodeId, ServiceId, TaskId,
+    Invalid, NodeId, ServiceId, TaskId,
     route::{self, HostName, Route, TASK_PORTS},
     service::ServiceSpec,
     user::Right,
@@ -17,6 +17,7 @@ use std::{
 use super::{Entry, not_found};
 use crate::{
     command::Command,
+    migration,
     reply::Rejection,
     rights::{Object, Rights},
     state::{Domain, Service, State, Task},
@@ -28,8 +29,8 @@ impl State {
     pub(super) fn check_route_targets(&self, spec: &ServiceSpec) -> Result<(), Rejection> {
         let Some(first) = spec.routes.first() else { return Ok(()) };
         let way = self.port_way(spec.networks.iter().map(|attachment| attachment.network));
-        if !spec.networks.is_empty() && way.is_none_or(|way| way.is_detour && self.level < Level::KNOWS_WAYS) {
-            let reason = match self.level < Level::KNOWS_WAYS {
+        if !spec.networks.is_empty() && way.is_none_or(|way| way.is_detour && self.level < migration::KNOWS_WAYS) {
+            let reason = match self.level < migration::KNOWS_WAYS {
                 true => {
                     "a proxy reaches a task over its first IPv4 network that is not internal, which must be an overlay"
                 }
@@ -71,7 +72,7 @@ impl State {
                     weights += u32::from(other.weight.unwrap_or(0));
                     if route.weight.is_none() && other.weight.is_none() {
                         // A refused rollback stores this text, so it is part of the digest.
-                        return taken(match self.level >= Level::KEEPS_OWNERS {
+                        return taken(match self.level >= migration::KEEPS_OWNERS {
                             true => {
                                 "; route another name or path, or give this route a weight if it should take a share of those visitors"
                             }
@@ -126,7 +127,7 @@ impl State {
             return Err(Invalid::because("route", host, reason).into());
         }
         self.domains.extend(new.into_iter().map(|(host, domain)| (host, Arc::new(domain))));
-        if is_refusable && self.level >= Level::KEEPS_OWNERS && caller.is_none_or(|caller| !caller.is_confined()) {
+        if is_refusable && self.level >= migration::KEEPS_OWNERS && caller.is_none_or(|caller| !caller.is_confined()) {
             self.pass_routed_names(before);
         }
         self.note_unused_names(before, entry);
@@ -240,7 +241,7 @@ impl State {
             let port = self.next_route_port(node, self.route_port_before(&task, node, target), &route_ports);
             route_ports.extend(port.map(|port| (target, port)));
         }
-        let is_recorded = task.status.state.is_terminal() && self.level >= Level::MARKS_RESTARTS;
+        let is_recorded = task.status.state.is_terminal() && self.level >= migration::MARKS_RESTARTS;
         let freed_route_ports = if is_recorded { task.route_ports.clone() } else { BTreeMap::new() };
         self.tasks.insert(id, Arc::new(Task { route_ports, freed_route_ports, ..Task::clone(&task) }));
     }

@@ -13,7 +13,7 @@ mod update;
 pub(super) mod version;
 
 use shoal_common::{
-    Invalid, Level, LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
+    Invalid, LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
     service::{Mode, ServiceSpec},
 };
 use std::{
@@ -23,6 +23,7 @@ use std::{
 
 use super::{Entry, not_found};
 use crate::{
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{Earlier, Run, Service, State, Task, lease_of},
 };
@@ -127,11 +128,11 @@ impl State {
             if live.is_some() || old.forced != spec.forced {
                 service.awaits.clear();
             }
-            if self.level >= Level::KEEPS_VERSIONS {
+            if self.level >= migration::KEEPS_VERSIONS {
                 keep_former(&before, &mut service);
             }
         }
-        if self.level < Level::HAS_GUESTS {
+        if self.level < migration::HAS_GUESTS {
             service.previous = Some(Box::new(old));
         } else {
             service.earlier = service.versions();
@@ -155,7 +156,7 @@ impl State {
             self.forget_preparations(id);
         }
         // The choice of ports visits every task and host. A task that wants one of them in host mode waits, so they stay free.
-        if before.spec.publish != spec.publish || self.level < Level::KEEPS_PORTS {
+        if before.spec.publish != spec.publish || self.level < migration::KEEPS_PORTS {
             service.ingress = self.ingress_ports(&service)?;
         }
         self.settle_service(&mut service, &before.networks())?;
@@ -197,7 +198,7 @@ impl State {
         for task in tasks {
             self.shut_down(entry, task, "its service was removed");
         }
-        if self.level >= Level::KEEPS_VERSIONS && self.tasks_of_service(id).any(Task::is_stopping) {
+        if self.level >= migration::KEEPS_VERSIONS && self.tasks_of_service(id).any(Task::is_stopping) {
             self.removed.insert(
                 id,
                 Arc::new(Service { vips: BTreeMap::new(), earlier: Vec::new(), ..Arc::unwrap_or_clone(service) }),

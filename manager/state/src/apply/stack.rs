@@ -7,7 +7,7 @@ pub(crate) mod member;
 mod takeover;
 
 use shoal_common::{
-    Alias, Level, Name, NetworkId, ServiceId,
+    Alias, Name, NetworkId, ServiceId,
     file::{FileKind, FileName},
     network::NetworkSpec,
     policy::PolicyMode,
@@ -19,6 +19,7 @@ use std::{fmt::Display, sync::Arc};
 use super::{Entry, not_found};
 use crate::{
     command::{FileSpec, StackNetwork, StackService, StackSpec},
+    migration,
     reply::{Did, Outcome, Rejection, Reply, StackChange},
     state::{Node, Service, Stack, State, Task, UpdateStatus},
 };
@@ -42,7 +43,7 @@ impl State {
     ) -> Outcome {
         let (has_failed, standing) = (self.deploy_has_failed(name), self.standing_deploy(name).cloned());
         let before = self.stacks.get(name).map(|stack| Stack::clone(stack));
-        if self.level >= Level::HAS_OWNERS {
+        if self.level >= migration::HAS_OWNERS {
             self.check_owner(name, before.as_ref().unwrap_or(&Stack::default()), spec)?;
         }
         let mut stack = Stack { created: entry.at, updated: entry.at, ..Stack::default() };
@@ -69,7 +70,7 @@ impl State {
             note("volume", volume, Did::Changed);
         }
         let had = self.services.clone();
-        let inheritances = match before.as_ref().zip(prune).filter(|_| self.level >= Level::TAKES_OVER) {
+        let inheritances = match before.as_ref().zip(prune).filter(|_| self.level >= migration::TAKES_OVER) {
             Some((before, spared)) => self.make_way(entry, spec, &before.without(spared))?,
             None => Vec::new(),
         };
@@ -84,7 +85,7 @@ impl State {
             let inheritance = inheritances.iter().find(|it| it.heir == service.spec.name);
             let present = had.named(service.spec.name.as_str()).or(inheritance.and_then(|it| it.renamed.as_ref()));
             let mut wanted = service.clone();
-            if let Some(present) = present.filter(|_| self.level >= Level::TAKES_OVER) {
+            if let Some(present) = present.filter(|_| self.level >= migration::TAKES_OVER) {
                 wanted.spec.snapshots = snapshot_policy(&service.spec, &present.spec, is_rollback);
                 if is_rollback {
                     wanted.spec.keep_stop_of(&present.spec);
@@ -112,7 +113,7 @@ impl State {
         let mut left = Stack::default();
         if let Some(before) = before {
             let mut gone = before.without(&stack);
-            if self.level >= Level::HAS_OWNERS && !spec.is_partial {
+            if self.level >= migration::HAS_OWNERS && !spec.is_partial {
                 gone = gone.without(&Stack::used_by(spec));
             }
             let pruned = prune.map(|spared| gone.without(spared)).unwrap_or_default();
@@ -177,7 +178,7 @@ impl State {
     /// name.
     pub(super) fn disown_file(&mut self, key: &(FileKind, FileName)) {
         let owners =
-            self.stacks.iter().filter(|(_, stack)| self.level >= Level::HAS_OWNERS && stack.files.contains(key));
+            self.stacks.iter().filter(|(_, stack)| self.level >= migration::HAS_OWNERS && stack.files.contains(key));
         for name in owners.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             let Some(stack) = self.stacks.get_mut(&name).map(Arc::make_mut) else { continue };
             stack.files.remove(key);
@@ -191,7 +192,7 @@ impl State {
     /// the last deploy is unfinished or has failed. Jobs are ignored, and a task that has done its work counts too.
     pub fn runs(&self, stack: &Stack) -> bool {
         let services = stack.services.iter().filter_map(|id| self.services.get(id));
-        let knows_ends = self.level >= Level::FOLLOWS_COMPOSE;
+        let knows_ends = self.level >= migration::FOLLOWS_COMPOSE;
         let fits = |node: &Node, service: &Service| service.spec.placement.constraints.iter().all(|it| node.meets(it));
         services.filter(|service| service.spec.job.is_none() && !service.has_completed_before()).all(|service| {
             let wanted = match service.spec.mode {
@@ -311,7 +312,7 @@ impl State {
                 let spec = ServiceSpec { forced: old.forced + u64::from(is_recreated), ..spec };
                 // The slots of a paused update have returned to their last good version, so the same spec tries again.
                 let update = self.services.get(&id).and_then(|service| service.update.as_ref());
-                let resumes = self.level >= Level::KEEPS_VERSIONS && update.is_some_and(|it| it.state.is_paused());
+                let resumes = self.level >= migration::KEEPS_VERSIONS && update.is_some_and(|it| it.state.is_paused());
                 if *self.with_versions(&spec)? == old && !resumes {
                     return Ok((id, Did::Kept));
                 }
@@ -368,7 +369,7 @@ impl State {
     /// runs. Networks go once nothing uses them.
     pub(super) fn remove_leaving(&mut self, before: &State, entry: Entry) {
         // A new epoch removes nodes outside of any entry. Earlier levels follow that with the next entry, whatever it changes.
-        let is_due = before.level < Level::SKIPS_PASSES || before.nodes.diff(&self.nodes).next().is_some();
+        let is_due = before.level < migration::SKIPS_PASSES || before.nodes.diff(&self.nodes).next().is_some();
         if !self.pruned.is_empty() && (is_due || self.may_run_otherwise(before)) {
             for name in self.pruned.iter().cloned().collect::<Vec<_>>() {
                 self.prune(entry, &name);

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp,
+    LogIndex, NodeId, ServiceId, TaskId, Timestamp,
     service::{UpdateState, VolumeName},
     task::{Slot, TaskState},
 };
@@ -107,34 +107,4 @@ pub enum TaskChange {
     AcceptLease { task: TaskId, offer: LogIndex },
     /// Forgets an ended task.
     Forget { task: TaskId },
-}
-
-impl TaskChange {
-    pub(crate) fn level(&self) -> Level {
-        match self {
-            Self::CreateSuccessor { .. } | Self::StepUpdate { .. } | Self::Begin { .. } | Self::Rebalanced { .. } => {
-                Level::HAS_GUESTS
-            }
-            Self::Prepare { refused, .. } if !refused.is_empty() => Level::PREPARES_TASKS,
-            Self::CancelPreparation { .. } => Level::PREPARES_TASKS,
-            Self::Prove { .. } | Self::Retire { .. } => Level::KEEPS_VERSIONS,
-            Self::Refute { .. } | Self::Reject { .. } | Self::NoteAnswered { .. } => Level::PROVES_RELEASES,
-            Self::GiveUp { .. }
-            | Self::EndUnhealthy { .. }
-            | Self::WaiveLease { .. }
-            | Self::OfferLease { .. }
-            | Self::AcceptLease { .. } => Level::JUDGES_HOSTS,
-            Self::EndWithDrain { .. } => Level::RECORDS_DRAINS,
-            Self::SetContact { .. } => Level::KNOWS_SILENCE,
-            Self::Prepare { .. } | Self::NameTask { .. } => Level::PULLS_FIRST,
-            Self::Claim { .. } | Self::EndMoveLease { .. } => Level::KEEPS_DATA,
-            Self::EndRun { .. } => Level::ENDS_RUNS,
-            Self::Create { .. }
-            | Self::Assign { .. }
-            | Self::Pend { .. }
-            | Self::Shutdown { .. }
-            | Self::Orphan { .. }
-            | Self::Forget { .. } => Level(0),
-        }
-    }
 }

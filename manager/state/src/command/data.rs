@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     data::{SlotName, Storage, VolumeInstances},
     service::VolumeName,
 };
@@ -35,14 +35,4 @@ pub enum DataChange {
         #[serde(rename = "copies")]
         instances: VolumeInstances,
     },
-}
-
-impl DataChange {
-    pub(crate) fn level(&self) -> Level {
-        match self {
-            Self::Abandon { volume: Some(Storage::Directory(_)), .. } => Level::KNOWS_DIRECTORIES,
-            Self::Lease { to: Some(_), .. } => Level::PREPARES_TASKS,
-            Self::Abandon { .. } | Self::Lease { .. } | Self::Release { .. } | Self::Move { .. } => Level::KEEPS_DATA,
-        }
-    }
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Level, NodeId, TaskId, WorkloadId,
+    NodeId, TaskId, WorkloadId,
     container::Phase,
     data::{VolumeInstanceId, VolumeInstances},
     directory::HostPaths,
@@ -57,16 +57,6 @@ pub struct VolumesReport {
     /// The writable mounts of those tasks for which the state has others, or none.
     #[serde(default, skip_serializing_if = "HostMounts::is_empty")]
     pub mounts: HostMounts,
-}
-
-impl VolumesReport {
-    pub(crate) fn level(&self) -> Level {
-        match self.instances.is_empty() && self.removed.is_empty() {
-            _ if !self.mounts.is_empty() => Level::KNOWS_MOUNTS,
-            true => Level::HAS_GUESTS,
-            false => Level::KEEPS_DATA,
-        }
-    }
 }
 
 /// A host's report on one of its containers.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Level, Timestamp,
+    Timestamp,
     file::{Content, FileName},
     proxy::ProxySettings,
     route::HostName,
@@ -55,20 +55,6 @@ pub enum RouteChange {
     Forget {
         host: HostName,
     },
-}
-
-impl RouteChange {
-    pub(crate) fn level(&self) -> Level {
-        let is_new = match self {
-            Self::Configure { settings, .. } if settings.proxy_protocol => return Level::HAS_ROUTE_OPTIONS,
-            Self::Configure { settings, account } => settings.acme_binding.is_some() || account.is_some(),
-            Self::Renew { .. } => true,
-            Self::Register { account } => account.binding.is_some(),
-            Self::Attempt { is_hastened, .. } => *is_hastened,
-            Self::Fail { .. } | Self::Store { .. } | Self::Reschedule { .. } | Self::Forget { .. } => false,
-        };
-        if is_new { Level::GUARDS_CERTIFICATES } else { Level::HAS_ROUTES }
-    }
 }
 
 impl From<RouteChange> for super::Command {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Level, LogIndex, Name, NodeId,
+    LogIndex, Name, NodeId,
     data::SlotName,
     file::Content,
     snapshot::{Access, OrderStatus, RepositoryName, SnapshotId},
@@ -105,31 +105,6 @@ pub enum SnapshotChange {
 }
 
 impl SnapshotChange {
-    /// The lowest level at which all managers understand this change.
-    pub(crate) fn level(&self) -> Level {
-        match self {
-            Self::SetUp { location: Some(_), .. }
-            | Self::RequestRestore { plan: Some(_), .. }
-            | Self::Fetch { plan: Some(_), .. }
-            | Self::PrepareRestore { .. }
-            | Self::FailRestore { .. }
-            | Self::NoteMissing { .. }
-            | Self::NoteTakeOver { .. } => Level::KNOWS_HISTORIES,
-            Self::ConfirmLoss | Self::Undo { .. } => Level::GUARDS_RESTORES,
-            Self::SetUp { location: None, .. }
-            | Self::RequestRestore { plan: None, .. }
-            | Self::Fetch { plan: None, .. }
-            | Self::RequestSnapshot { .. }
-            | Self::RequestCheck
-            | Self::Take { .. }
-            | Self::Refuse { .. }
-            | Self::Cancel { .. }
-            | Self::AnnouncePrune { .. }
-            | Self::Finish { .. }
-            | Self::Report { .. } => Level::HAS_SNAPSHOTS,
-        }
-    }
-
     /// The services whose slots a user's request names.
     pub(crate) fn services(&self) -> Vec<&Name> {
         match self {

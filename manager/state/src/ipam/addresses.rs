@@ -1,7 +1,7 @@
 //! Takes and releases the addresses of endpoints and VIPs, and counts how many each holder has.
 
 use shoal_common::{
-    Invalid, Level, Name, NetworkId, WorkloadId,
+    Invalid, Name, NetworkId, WorkloadId,
     container::Attachment,
     gateway,
     guest::GuestSpec,
@@ -13,6 +13,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::lan::Holder;
 use crate::{
+    migration,
     pool::Pool,
     reply::Rejection,
     state::{Container, Network, Service, State, Task, Vip},
@@ -84,7 +85,7 @@ impl State {
         containers: impl IntoIterator<Item = &'a ContainerSpec>,
     ) {
         let is_unusable =
-            |_: &mut Ipv6Addr| self.level >= Level::KNOWS_WAYS && !gateway::has_ipv6(containers, endpoint.link);
+            |_: &mut Ipv6Addr| self.level >= migration::KNOWS_WAYS && !gateway::has_ipv6(containers, endpoint.link);
         let Some(ip) = endpoint.v6.take_if(is_unusable) else { return };
         let pools = self.networks.get_mut(&endpoint.network).into_iter().flat_map(|network| &mut network.pools);
         pools.for_each(|pool| _ = pool.release(ip.into()));

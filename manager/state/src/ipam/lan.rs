@@ -2,12 +2,13 @@
 //! addresses and other macvlan networks get packets there too.
 
 use shoal_common::{
-    Level, NodeId, Timestamp, WorkloadId,
+    NodeId, Timestamp, WorkloadId,
     network::{Driver, MacvlanOptions},
 };
 use std::net::IpAddr;
 
 use crate::{
+    migration,
     pool::Pool,
     state::{GivenUp, Network, NetworkKey, Node, NodeKey, State},
 };
@@ -105,7 +106,7 @@ fn share_a_parent(a: &MacvlanOptions, b: &MacvlanOptions) -> bool {
 impl State {
     /// The LAN that limits the addresses of this network at the log's level.
     pub(crate) fn lan_of(&self, network: &Network) -> Option<Lan<'_>> {
-        (self.level >= Level::KNOWS_LANS).then(|| Lan::of(self, network)).flatten()
+        (self.level >= migration::KNOWS_LANS).then(|| Lan::of(self, network)).flatten()
     }
 
     /// Names the holder of an address in a message.

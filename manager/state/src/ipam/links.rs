@@ -6,11 +6,12 @@
 //! [`State::overlapped_links`] lists the links that are not avoided.
 
 use ipnet::{IpNet, Ipv4Net};
-use shoal_common::{Level, NodeId};
+use shoal_common::NodeId;
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use crate::{
     command::ClusterSettings,
+    migration,
     state::{NodeKey, State},
 };
 
@@ -48,7 +49,7 @@ impl State {
 
     /// The IPv4 ranges around the links of the hosts (or only of the host `on`), where other machines are likely to be.
     pub(crate) fn surroundings(&self, on: Option<NodeId>) -> Vec<IpNet> {
-        if self.level < Level::AVOIDS_SURROUNDINGS {
+        if self.level < migration::AVOIDS_SURROUNDINGS {
             return Vec::new();
         }
         let nodes = self.nodes.values().filter(|node| !node.left && on.is_none_or(|on| on == node.id));

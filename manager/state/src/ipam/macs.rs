@@ -1,7 +1,7 @@
 //! MAC addresses are unique on a network, and among the macvlan networks of one LAN.
 
 use shoal_common::{
-    Invalid, Level, MacAddr, NetworkId, WorkloadId,
+    Invalid, MacAddr, NetworkId, WorkloadId,
     assignment::EndpointAssignment,
     network::{Driver, MacvlanMode},
     task::Endpoint,
@@ -9,6 +9,7 @@ use shoal_common::{
 use std::net::{IpAddr, Ipv4Addr};
 
 use crate::{
+    migration,
     reply::Rejection,
     state::{Network, State},
 };
@@ -62,7 +63,7 @@ impl State {
     fn holder_of_mac(&self, network: &Network, mac: MacAddr) -> Option<String> {
         let id = network.id;
         let is_gateways = |ip: IpAddr| matches!(ip, IpAddr::V4(ip) if MacAddr::of_v4(ip) == mac);
-        if self.level >= Level::KNOWS_LANS && network.subnets().any(|subnet| is_gateways(subnet.gateway)) {
+        if self.level >= migration::KNOWS_LANS && network.subnets().any(|subnet| is_gateways(subnet.gateway)) {
             return Some(format!("the gateway of network {}", network.name()));
         }
         let containers = self.containers_of_network(id).map(|c| (c.spec.name.to_string(), &c.endpoints));
@@ -79,7 +80,7 @@ impl State {
     /// Enters an endpoint in the indexes.
     pub(crate) fn index_endpoint(&mut self, id: WorkloadId, endpoint: &Endpoint) {
         self.tasks_by_network.insert((endpoint.network, id));
-        if self.level >= Level::KNOWS_LANS && has_other_mac(endpoint) {
+        if self.level >= migration::KNOWS_LANS && has_other_mac(endpoint) {
             self.other_macs.insert((endpoint.mac, endpoint.network));
         }
     }

@@ -11,7 +11,7 @@
 //! [`super::release`] says when a reservation ends unused.
 
 use shoal_common::{
-    Level, NetworkId, NodeId, ServiceId, TaskId,
+    NetworkId, NodeId, ServiceId, TaskId,
     data::SlotName,
     service::NetworkAttachment,
     task::{Endpoint, Slot, TaskState},
@@ -20,6 +20,7 @@ use std::net::IpAddr;
 
 use super::addresses::holder;
 use crate::{
+    migration,
     reply::Rejection,
     state::{Reservation, Service, SlotKey, State, Task, Unconfirmed},
 };
@@ -125,7 +126,7 @@ impl State {
         task.ports.clear();
         for endpoint in std::mem::take(&mut task.endpoints) {
             self.unindex_endpoint(task.id, &endpoint);
-            if self.level < Level::KEEPS_ADDRESSES || !self.reserve_for_next(task, &endpoint) {
+            if self.level < migration::KEEPS_ADDRESSES || !self.reserve_for_next(task, &endpoint) {
                 self.release_addresses(endpoint.network, &holder(&task.service_name), endpoint.addresses());
             }
         }

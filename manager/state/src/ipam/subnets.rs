@@ -2,7 +2,7 @@
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Invalid, Level, NodeId, Subnet,
+    Invalid, NodeId, Subnet,
     network::{Driver, NetworkSpec},
     subnet::{DEFAULT_POOL, SubnetSpec},
 };
@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, net::Ipv6Addr};
 
 use crate::{
     command::ClusterSettings,
+    migration,
     pool::{Pool, overlap},
     reply::Rejection,
     state::{Network, State},
@@ -74,7 +75,7 @@ impl State {
     }
 
     fn refuse_second_bridge(&self, net: IpNet, spec: &NetworkSpec) -> Result<(), Invalid> {
-        let Some((bridge, other)) = self.bridge_in_the_way(net, spec).filter(|_| self.level >= Level::KNOWS_LANS)
+        let Some((bridge, other)) = self.bridge_in_the_way(net, spec).filter(|_| self.level >= migration::KNOWS_LANS)
         else {
             return Ok(());
         };

@@ -2,15 +2,15 @@
 //! pass from one stack to the other.
 
 use imbl::ordmap::DiffItem;
-use shoal_common::{Level, Name, WorkloadId, user::Right};
+use shoal_common::{Name, WorkloadId, user::Right};
 
 use super::{Holder, Object, Rights};
-use crate::{reply::Rejection, state::State};
+use crate::{migration, reply::Rejection, state::State};
 
 impl State {
     /// Runs after a command has succeeded, and may still refuse it.
     pub(crate) fn pass_names(&mut self, before: &State) -> Result<(), Rejection> {
-        if self.level < Level::HAS_USERS {
+        if self.level < migration::HAS_USERS {
             return Ok(());
         }
         let (mut new, mut gone) = (Vec::new(), Vec::new());
@@ -49,7 +49,7 @@ impl State {
                 || self.has_team(stack.as_str())
         };
         self.volumes.values().flat_map(|volumes| volumes.keys()).any(|name| is_its(name.as_str()))
-            || (self.level >= Level::KEEPS_OWNERS && has_more())
+            || (self.level >= migration::KEEPS_OWNERS && has_more())
     }
 
     /// Refuses a new stack if a user would lose names that the user's running programs still use.

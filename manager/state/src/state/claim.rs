@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Level, Name, NodeId, Timestamp,
+    Name, NodeId, Timestamp,
     data::{Claimed, SlotName, Storage, VolumeInstanceId, VolumeInstances},
     directory::DataKind,
     inventory::Inventory,
@@ -18,7 +18,7 @@ use std::{
 };
 
 use super::{State, Task};
-use crate::{command::VolumesReport, rows::Row};
+use crate::{command::VolumesReport, migration, rows::Row};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -108,9 +108,9 @@ impl State {
         let Inventory { volumes, mut instances, mut removed, mut mounts } = inventory;
         mounts.retain(|task, mounts| {
             let task = self.tasks.get(task).filter(|task| task.node == Some(node) && !task.status.state.is_terminal());
-            self.level >= Level::KNOWS_MOUNTS && task.is_some_and(|task| task.mounts != task.mounts_after(mounts))
+            self.level >= migration::KNOWS_MOUNTS && task.is_some_and(|task| task.mounts != task.mounts_after(mounts))
         });
-        if self.level < Level::KEEPS_DATA {
+        if self.level < migration::KEEPS_DATA {
             // This level cannot log instance ids. Dropping them is safe, because the host repeats its report periodically.
             instances.clear();
         }
@@ -119,7 +119,7 @@ impl State {
             && self.instances.get(&node).map_or(instances.is_empty(), |known| **known == instances)
             && removed.is_empty()
             && mounts.is_empty();
-        (!is_known && self.level >= Level::HAS_GUESTS).then_some(VolumesReport {
+        (!is_known && self.level >= migration::HAS_GUESTS).then_some(VolumesReport {
             node,
             volumes,
             instances,
@@ -162,7 +162,7 @@ impl State {
     /// Whether the claim's service exists, and mounts the data in a version that it has or would roll back to.
     pub fn is_used(&self, claim: &Claim) -> bool {
         self.services.named(claim.of.service.as_str()).is_some_and(|service| {
-            let way_back = service.rollback_spec().filter(|_| self.level >= Level::KEEPS_VERSIONS);
+            let way_back = service.rollback_spec().filter(|_| self.level >= migration::KEEPS_VERSIONS);
             service.specs().chain(way_back).any(|spec| claim.counts_for(spec))
         })
     }
@@ -214,7 +214,7 @@ impl State {
         mounts: impl Iterator<Item = &'m Mount>,
     ) -> Option<BTreeMap<&'m str, &'m str>> {
         let mut local = BTreeMap::new();
-        for mount in mounts.filter(|_| self.level >= Level::KNOWS_DIRECTORIES) {
+        for mount in mounts.filter(|_| self.level >= migration::KNOWS_DIRECTORIES) {
             let source = mount.claimed_source().filter(|_| mount.kept_source().is_none());
             let Some((source, path)) = source.zip(mount.checked_path()) else { continue };
             if self.host_path(node, mount)?.kind == DataKind::Local {
@@ -263,7 +263,7 @@ impl State {
         // The copy of a disk has the same ids, and may have the newer data. Without slots, it is safe only from a prune.
         let is_claimed_elsewhere =
             |id| self.claims_of_instance(id).any(|it| it.data.iter().any(|data| data.node != node));
-        let instances = self.instances.get(&node).filter(|_| self.level >= Level::KNOWS_MACHINES);
+        let instances = self.instances.get(&node).filter(|_| self.level >= migration::KNOWS_MACHINES);
         for (volume, _) in instances.iter().flat_map(|all| all.iter()).filter(|(_, id)| is_claimed_elsewhere(**id)) {
             claimed.entry(volume.clone()).or_default();
         }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Level, NetworkId, NodeId, Timestamp,
+    NetworkId, NodeId, Timestamp,
     floating::{Duty, FloatingSpec},
     node::Liveness,
     policy::{ObservedFlow, PolicyMode, Rule},
@@ -14,6 +14,7 @@ use std::{
 };
 
 use super::{Node, State};
+use crate::migration;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -86,7 +87,7 @@ impl State {
     /// The address's row after `PlaceAddress` with these hosts.
     pub fn placed(&self, address: IpAddr, floating: &Floating, hosts: &[NodeId], now: Timestamp) -> Floating {
         let placed = Floating { hosts: hosts.to_vec(), ..floating.clone() };
-        if self.level < Level::JUDGES_HOSTS {
+        if self.level < migration::JUDGES_HOSTS {
             return placed;
         }
         let (has_it, before) = (|node: &Node| node.description.floating.contains(&address), &floating.takeover);
@@ -102,7 +103,7 @@ impl State {
         let was_kept = held_since.is_none() && held_before.is_some_and(|since| now.since(since) >= Takeover::KEPT);
         let has_tried = before.done_by == boot && !was_kept;
         // A host that shuts down would boot with the order, and take the address from one that has held it since.
-        let boots = |node: &Node| self.level >= Level::KEEPS_DUTIES && node.description.shuts_down();
+        let boots = |node: &Node| self.level >= migration::KEEPS_DUTIES && node.description.shuts_down();
         let is_due = was_held
             && holder.is_some_and(|node| !has_it(node) && !is_out_of_date(node) && !boots(node))
             && (before.is_due || !has_tried)

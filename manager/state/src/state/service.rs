@@ -14,7 +14,10 @@ use shoal_common::{
     service::{IngressPort, Milestone, ServiceSpec, UpdateState},
 };
 
-use crate::rows::{Row, Rows};
+use crate::{
+    migration,
+    rows::{Row, Rows},
+};
 
 /// A replaced version that tasks still have, or that a slot may return to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -210,7 +213,8 @@ impl Service {
 
     /// Whether the service has done its work when its tasks have ended with 0. A project's migration need not be a job.
     pub(crate) fn can_complete(&self, level: Level) -> bool {
-        let goes_on = if level >= Level::COMPLETES_WITH_CHECK { self.spec.must_go_on() } else { self.spec.is_server() };
+        let goes_on =
+            if level >= migration::COMPLETES_WITH_CHECK { self.spec.must_go_on() } else { self.spec.is_server() };
         let restarts = self.spec.restart.condition == shoal_common::service::RestartCondition::Any;
         self.spec.job.is_some() || !(goes_on || restarts)
     }

@@ -6,7 +6,7 @@
 //! writes no more.
 
 use shoal_common::{
-    Level, NodeId, ServiceId, TaskId, Timestamp,
+    NodeId, ServiceId, TaskId, Timestamp,
     data::SlotName,
     node::{Availability, Liveness, Transport},
     service::{Mount, NetworkAttachment, ReplaceAfter, ServiceSpec, UpdateOrder},
@@ -15,6 +15,7 @@ use shoal_common::{
 use std::time::Duration;
 
 use super::{Node, Service, State, Task};
+use crate::migration;
 
 impl Task {
     /// The shortest lease. It outlasts an election and a usual restart of a daemon.
@@ -50,7 +51,7 @@ impl State {
 
     /// The task's node, if the task has not ended and the node is silent.
     pub fn silent_node(&self, task: &Task) -> Option<&Node> {
-        let node = task.node.filter(|_| self.level >= Level::KNOWS_SILENCE && !task.status.state.is_terminal())?;
+        let node = task.node.filter(|_| self.level >= migration::KNOWS_SILENCE && !task.status.state.is_terminal())?;
         self.nodes.get(&node).filter(|node| node.liveness == Liveness::Down && !node.left)
     }
 
@@ -61,7 +62,7 @@ impl State {
             return false;
         };
         match task.frozen_after() {
-            _ if self.level < Level::KNOWS_SILENCE || task.status.state.is_terminal() => false,
+            _ if self.level < migration::KNOWS_SILENCE || task.status.state.is_terminal() => false,
             Some(time) => node.liveness != Liveness::Down || node.silent_for < time,
             // A task whose lease does not bind stays a single writer, whatever its service says meanwhile.
             None => task.lease.is_some() || self.is_single_writer(task, node.id),
@@ -99,7 +100,7 @@ impl State {
     /// The lease that the task would get on this node. A task that cannot run on another host gets no successor there,
     /// so freezing it would gain nothing.
     pub fn lease_for(&self, task: &Task, node: NodeId) -> Option<Duration> {
-        let needs_one = self.level >= Level::KNOWS_SILENCE && self.is_single_writer(task, node);
+        let needs_one = self.level >= migration::KNOWS_SILENCE && self.is_single_writer(task, node);
         let spec = &self.services.get(&task.service).filter(|_| needs_one)?.spec;
         lease_of(spec).filter(|_| self.claims_of_task(task).next().is_none() && !spec.placement.names_one_host())
     }

@@ -2,25 +2,25 @@
 //! it once: a service may have 50,000 tasks that differ in little more than their addresses.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
-use shoal_common::{Level, LogIndex, ServiceId, TaskId, service::ServiceSpec, setting::NEVER_PULLS};
+use shoal_common::{LogIndex, ServiceId, TaskId, service::ServiceSpec, setting::NEVER_PULLS};
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::{Service, State, Task, TaskSpec};
-use crate::table::Table;
+use crate::{migration, table::Table};
 
 impl State {
     /// The spec for a new task of this service. Tasks of the same version share it. Before level 6, only the newest
     /// task is compared.
     pub(crate) fn task_spec(&self, service: ServiceId, version: LogIndex, spec: &ServiceSpec) -> Arc<TaskSpec> {
         let tasks = self.tasks_by_service.range((service, TaskId(0))..=(service, TaskId(u64::MAX)));
-        let newest = tasks.rev().take(if self.level >= Level::KEEPS_VERSIONS { usize::MAX } else { 1 });
+        let newest = tasks.rev().take(if self.level >= migration::KEEPS_VERSIONS { usize::MAX } else { 1 });
         let same = newest.filter_map(|(_, task)| self.tasks.get(task)).find(|task| task.spec_version == version);
         same.map_or_else(|| Arc::new(TaskSpec::of(spec, !self.has_first_rules())), |task| Arc::clone(&task.spec))
     }
 
     /// The label belongs to no version, so setting it replaces no task.
     pub(crate) fn never_pulls(&self, service: &Service) -> bool {
-        self.level >= Level::FOLLOWS_COMPOSE && NEVER_PULLS.is_on(&service.spec.labels)
+        self.level >= migration::FOLLOWS_COMPOSE && NEVER_PULLS.is_on(&service.spec.labels)
     }
 }
 

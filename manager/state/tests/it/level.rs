@@ -1,17 +1,7 @@
 //! Managers of two versions, and managers whose states differ.
 
-use shoal_common::{
-    Level, LogIndex, NetworkId, NodeId, ServiceId, Timestamp,
-    condition::{Condition, Effect},
-    container::RunSpec,
-    node::{NodeDescription, Role},
-    service::{HostAddress, Job, NetworkAttachment, ServiceSpec, UpdateOrder, UpdateState},
-    task::TaskState,
-};
-use shoal_state::{
-    Checkpoint, Command, Proposal, Rejection, Reply, StackService, StackSpec, State, TaskChange, Verdict,
-    checkpoint::EVERY, digest,
-};
+use shoal_common::{Level, LogIndex, NodeId, Timestamp, node::{NodeDescription, Role}, task::TaskState};
+use shoal_state::{Checkpoint, Command, Proposal, Rejection, Reply, State, Verdict, checkpoint::EVERY, digest};
 
 use crate::world::{World, description, init, register, service};
 
@@ -225,97 +215,12 @@ fn the_majority_of_the_managers_decides_who_differs() {
 }
 
 #[test]
-fn older_managers_can_read_a_service_that_uses_nothing_new() {
-    let plain = crate::world::service("web", 1, &[]);
-    let written = |spec: &ServiceSpec| serde_json::to_string(spec).unwrap();
-    for field in ["rollback", "job", "order", "monitor", "failure", "600", "preferences", "rebalances"] {
-        assert!(!written(&plain).contains(field), "{field}");
+fn only_the_raise_is_logged_in_an_old_cluster() {
+    let json = include_str!("../../../raft/testdata/level-4.json");
+    for Proposal { command, .. } in serde_json::from_str::<Vec<Proposal>>(json).unwrap() {
+        let raises = ["InitCluster", "DescribeNode", "RaiseLevel"].contains(&command.name());
+        assert_eq!(command.level(), if raises { Level(0) } else { Level::OLDEST }, "{}", command.name());
     }
-    let level = |spec: &ServiceSpec| Command::CreateService { spec: Box::new(spec.clone()) }.level();
-    assert_eq!(level(&plain), Level(0));
-    let changes: [fn(&mut ServiceSpec); 6] = [
-        |spec| spec.update.order = UpdateOrder::StartFirst,
-        |spec| spec.update.timeout = std::time::Duration::ZERO,
-        |spec| spec.rollback.parallelism = 0,
-        |spec| spec.placement.preferences = vec!["spread=node.id".parse().unwrap()],
-        |spec| spec.placement.rebalances = true,
-        |spec| spec.job = Some(Job::default()),
-    ];
-    for change in changes {
-        let mut spec = plain.clone();
-        change(&mut spec);
-        assert_eq!(level(&spec), Level::HAS_GUESTS, "{}", written(&spec));
-    }
-    for (signal, needs) in [("SIGINT", Level(0)), ("SIGRTMIN+3", Level::PULLS_FIRST), ("37", Level::PULLS_FIRST)] {
-        let mut spec = plain.clone();
-        spec.container.stop_signal = Some(signal.to_owned());
-        assert_eq!(level(&spec), needs, "{signal}");
-    }
-    let step = TaskChange::StepUpdate {
-        service: ServiceId(1),
-        version: LogIndex(1),
-        to: UpdateState::Completed,
-        why: String::new(),
-    };
-    assert_eq!(Command::Orchestrate { changes: vec![step] }.level(), Level::HAS_GUESTS);
-    assert_eq!(Command::Orchestrate { changes: vec![] }.level(), Level(0));
-}
-
-#[test]
-fn a_description_fits_the_level_of_its_cluster() {
-    let conditions = vec![Condition::new("DiskLow", "no space", Effect::Avoid).unwrap()];
-    let routes = vec!["10.0.0.0/16".parse().unwrap()];
-    let whole = NodeDescription { conditions, routes, ..of("w2", 5) };
-    let needs = |level| Command::DescribeNode { node: NodeId(2), description: whole.clone().for_level(level) }.level();
-    assert_eq!([Level::STARTS_QUIETLY, Level::PULLS_FIRST].map(needs), [Level(0), Level::PULLS_FIRST]);
-}
-
-#[test]
-fn new_settings_need_their_level_in_every_command_with_a_spec() {
-    let changes: [fn(&mut ServiceSpec); 6] = [
-        |spec| spec.container.tuning.host.network = true,
-        |spec| spec.container.tuning.cpu_shares = Some(2),
-        |spec| spec.container.extra_hosts = vec![("up".to_owned(), HostAddress::Gateway)],
-        |spec| {
-            spec.networks = vec![NetworkAttachment {
-                network: NetworkId(1),
-                aliases: vec!["a.b".parse().unwrap()],
-                fixed: Default::default(),
-            }]
-        },
-        |spec| spec.placement.platforms = vec!["linux/amd64".parse().unwrap()],
-        |spec| spec.container.tuning.apparmor = Some("unconfined".to_owned()),
-    ];
-    for change in changes {
-        let mut spec = Box::new(service("web", 1, &[]));
-        change(&mut spec);
-        let services =
-            vec![StackService { spec: (*spec).clone(), networks: vec![], after: vec![], fixed: Default::default() }];
-        let stack = Box::new(StackSpec { services, ..StackSpec::default() });
-        for command in [
-            Command::DeployStack {
-                name: "shop".parse().unwrap(),
-                spec: stack,
-                prune: false,
-                unnamed: None,
-                commit: None,
-            },
-            Command::UpdateService { service: ServiceId(1), version: LogIndex(1), spec: spec.clone(), rollback: true },
-            Command::CreateService { spec },
-        ] {
-            assert_eq!(command.level(), Level::PULLS_FIRST, "{}", command.name());
-        }
-    }
-}
-
-#[test]
-fn a_command_needs_the_highest_level_of_its_parts() {
-    let mut spec = crate::world::run("shell", vec![]);
-    spec.ipc_of = Some(shoal_common::WorkloadId(1));
-    let level = |spec: &RunSpec| Command::CreateContainer { node: NodeId(1), spec: Box::new(spec.clone()) }.level();
-    assert_eq!(level(&spec), Level::SHARES_IPC);
-    shoal_common::setting::ONE_OFF.set(&mut spec.container.labels, "shop_web".to_owned());
-    assert_eq!(level(&spec), Level::RUNS_ONE_OFFS);
 }
 
 #[test]

@@ -1,13 +1,9 @@
 //! Which host has which volumes.
 
-use shoal_common::{
-    Level, NodeId,
-    node::Liveness,
-    service::{HostVolumes, Mount, MountSource},
-};
+use shoal_common::{NodeId, node::Liveness, service::HostVolumes};
 use shoal_state::{Command, VolumesReport, violations};
 
-use crate::world::{World, service};
+use crate::world::World;
 
 fn report(node: u64, names: &[&str]) -> Command {
     let volumes: HostVolumes = names.iter().map(|name| (name.parse().unwrap(), None)).collect();
@@ -47,17 +43,3 @@ fn volumes_are_known_until_their_host_has_none_leaves_or_is_removed() {
     assert_eq!((hosts(&w), violations(&w.state)), (vec![], vec![]));
 }
 
-#[test]
-fn older_managers_are_not_given_what_they_cannot_read() {
-    let with = |change: fn(&mut Mount)| {
-        let mut mount = Mount::new(MountSource::Volume("data".parse().unwrap()), "/data");
-        change(&mut mount);
-        let mut spec = service("db", 1, &[]);
-        spec.container.mounts = vec![mount];
-        Command::CreateService { spec: Box::new(spec) }.level()
-    };
-    assert_eq!(with(|_| {}), Level(0));
-    assert_eq!(with(|mount| mount.volume.anywhere = true), Level::HAS_GUESTS);
-    assert_eq!(with(|mount| mount.source = MountSource::Volume("Data.1".parse().unwrap())), Level::HAS_GUESTS);
-    assert_eq!([report(1, &["data"]).level(), report(1, &[]).level()], [Level::HAS_GUESTS; 2]);
-}

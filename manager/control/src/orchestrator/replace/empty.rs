@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use shoal_common::{
-    Level, LogIndex, NodeId,
+    LogIndex, NodeId,
     node::Liveness,
     preparation::PreparationStatus,
     task::{Slot, TaskState},
@@ -92,9 +92,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     }
 
     pub(in crate::orchestrator) fn cancel_preparation(&mut self, slot: Slot) {
-        if self.state.level >= Level::PREPARES_TASKS {
-            self.draft.push(TaskChange::CancelPreparation { service: self.service.id, slot });
-        }
+        self.draft.push(TaskChange::CancelPreparation { service: self.service.id, slot });
     }
 
     /// How the slot stands if it gets no task now.
@@ -175,7 +173,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let may_start = self.awaits.is_none() || goal.version != self.service.spec_version;
         // A host that shuts down starts nothing, so the scheduler has to look for a better one.
         let may_start = may_start && !self.state.nodes.get(&prepared.node)?.description.shuts_down();
-        // The old task's host may have reported a volume since. Below level 7 no claim says so, and only the scheduler knows it.
+        // The old task's host may have reported a volume since. Until a claim says so, only the scheduler knows it.
         let other = old.task.node.filter(|own| *own != prepared.node && !is_claimed(self.service, slot, self.state));
         let may_start = may_start && !other.is_some_and(|own| unnamed::is_on(own, self.service, slot, self.state));
         (is_held && may_start && self.hosts.accepts(goal.version, prepared.node, old, false)).then(|| {

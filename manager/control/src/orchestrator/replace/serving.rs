@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     data::SlotName,
     preparation::PreparationStatus,
     service::{PublishMode, UpdateState},
@@ -123,8 +123,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         goal: &Goal<'r>,
     ) -> Option<NodeId> {
         let state = self.state;
-        let may_leave = goal.node.is_none() && state.level >= Level::JUDGES_HOSTS;
-        state.nodes.get(&begun.node).filter(|node| may_leave && state.is_stalled(node))?;
+        state.nodes.get(&begun.node).filter(|node| goal.node.is_none() && state.is_stalled(node))?;
         if self.awaited_host(old, cause, goal).is_some() {
             return None;
         }
@@ -153,8 +152,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         self.service.update.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted)
     }
 
-    /// The next host to try after a failed preparation: first that of the old task, then any other. Before level 6, the
-    /// log cannot record which hosts have tried.
+    /// The next host to try after a failed preparation: first that of the old task, then any other.
     fn next_to_try(
         &mut self,
         old: Replaced<'a>,
@@ -169,8 +167,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let wish = Wish { old: Some(old), avoids: refused, ..Wish::of(old.task.slot) };
         let in_place = self.hosts.accepts(goal.version, own, old, false);
         let in_place = in_place.then(|| self.hosts.choose(goal.version, Wish { only: Some(own), ..wish }).ok());
-        let tries_others = self.state.level >= Level::PREPARES_TASKS;
-        in_place.flatten().or_else(|| tries_others.then(|| self.hosts.choose(goal.version, wish).ok()).flatten())
+        in_place.flatten().or_else(|| self.hosts.choose(goal.version, wish).ok())
     }
 
     fn prepare(
@@ -179,14 +176,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         cause: Cause<'r>,
         goal: &Goal<'r>,
         node: NodeId,
-        mut refused: BTreeSet<NodeId>,
+        refused: BTreeSet<NodeId>,
     ) -> Standing {
-        if self.state.level < Level::PULLS_FIRST {
-            return self.follow(old, cause, goal, node, true);
-        }
-        if self.state.level < Level::PREPARES_TASKS {
-            refused.clear();
-        }
         let (spec_version, is_ready) = (goal.version, self.hosts.is_ready(goal.version, node));
         self.draft.push(TaskChange::Prepare { old: old.task.id, spec_version, node, is_ready, refused });
         // Switch in the next decision, which sees the preparations of all slots on the board.

@@ -218,8 +218,8 @@ fn production_goes_into_staging_by_the_path_and_begins_a_history_there() {
 #[test]
 fn snapshots_without_tags_stay_with_the_data_that_had_them() {
     let mut lab = Lab::new(3);
-    lab.state.level = Level::HAS_SNAPSHOTS;
-    lab.describe(3, |host| host.level = Level::HAS_SNAPSHOTS);
+    lab.state.level = Level(6);
+    lab.describe(3, |host| host.level = Level(6));
     let mut world = World::new(lab);
     world.create("db", &["rows:/data"], None);
     world.skew = 2 * HOUR;
@@ -247,8 +247,8 @@ fn snapshots_without_tags_stay_with_the_data_that_had_them() {
 fn a_snapshot_without_tags_does_not_vouch_for_a_volume_that_it_lacks() {
     for every in [None, Some(DAY)] {
         let mut lab = Lab::new(2);
-        lab.state.level = Level::HAS_SNAPSHOTS;
-        lab.describe(2, |host| host.level = Level::HAS_SNAPSHOTS);
+        lab.state.level = Level(6);
+        lab.describe(2, |host| host.level = Level(6));
         let mut world = World::new(lab);
         world.create("db", &["rows:/data"], every);
         world.save("db");

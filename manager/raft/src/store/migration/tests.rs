@@ -52,7 +52,7 @@ fn todays_apply_reaches_the_state_that_the_first_release_has_in_its_snapshot() {
     let Content { snapshot, entries, .. } = Content::read(&late).unwrap();
     assert!(entries.iter().any(|entry| matches!(&entry.payload, EntryPayload::Normal(_))));
     let (_, stored) = snapshot.unwrap();
-    assert_eq!((violations(&stored), stored.level), (Vec::new(), Level::FIRST));
+    assert_eq!((violations(&stored), stored.level), (Vec::new(), Level(0)));
     assert!(stored.services.len() == 3 && stored.containers.len() == 2 && stored.tasks.len() >= 4);
     assert_eq!(replayed.networks, stored.networks);
     assert_eq!(replayed.services, stored.services);

@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use http_body::Body as _;
 use prost::{Message, bytes::Bytes};
 use shoal_common::{
-    Invalid, Level, NodeId, Timestamp,
+    Invalid, NodeId, Timestamp,
     data::VolumeInstanceId,
     file::Content,
     node::NodeDescription,
@@ -191,10 +191,8 @@ impl Teams {
         let stage = Stage::set().await;
         let (handle, node) = (stage.control.handle.clone(), NodeId(1));
         let (underlay, default_bridge) = (vec!["192.0.2.1/24".parse().unwrap()], Some(Default::default()));
-        let description =
-            NodeDescription { level: Level::KNOWN, underlay, default_bridge, ..description("m1", stage.addr) };
+        let description = NodeDescription { underlay, default_bridge, ..description("m1", stage.addr) };
         stage.propose(Command::DescribeNode { node, description }).await;
-        stage.propose(Command::RaiseLevel { level: Level::KNOWN }).await;
         for (name, grants) in [("ana", grants), ("bob", &["deploy:bank", "deploy:c4nary"])] {
             let (name, grants) = (name.parse().unwrap(), grants.iter().map(|it| it.parse().unwrap()).collect());
             stage.propose(Command::ChangeUser { change: UserChange::Create { name, grants } }).await;

@@ -3,7 +3,7 @@
 //! This change is not a log entry. The new log begins with its result, so nobody ever sees half of it.
 
 use shoal_common::{
-    Level, LogIndex, NodeId, Timestamp,
+    LogIndex, NodeId, Timestamp,
     node::{Availability, Liveness, NodeDescription, Role},
     task::TaskState,
     timeline::Timeline,
@@ -14,6 +14,7 @@ use std::collections::BTreeSet;
 use crate::{
     apply::{Entry, not_found},
     command::Command,
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{Node, State},
 };
@@ -88,7 +89,7 @@ impl State {
                 self.stop_snapshots();
                 self.stop_notifications();
                 let id = NodeId(self.next_id());
-                self.insert_node(entry, id, Role::Manager, &description.clone().for_level(self.level), "");
+                self.insert_node(entry, id, Role::Manager, description, "");
                 self.change_node(id, |node| node.availability = *availability);
                 id
             }
@@ -99,7 +100,7 @@ impl State {
         };
         let note = Command::Note { action: action.to_owned(), target: String::new(), refusal: None };
         let record = self.record(entry, Actor::root(manager), &note, &Ok(Reply::Done));
-        if let Some(record) = record.filter(|_| self.level >= Level::HAS_USERS) {
+        if let Some(record) = record.filter(|_| self.level >= migration::HAS_USERS) {
             self.keep_record(record.into());
         }
         self.forget_derived();

@@ -1,7 +1,7 @@
 //! Records copies of a node, hosts of a lost history, and nodes whose address another has taken.
 
 use shoal_common::{
-    Invalid, Level, NodeId,
+    Invalid, NodeId,
     container::Wanted,
     machine::Machine,
     node::{Liveness, Role},
@@ -12,6 +12,7 @@ use std::net::IpAddr;
 use crate::{
     apply::not_found,
     command::MachineChange,
+    migration,
     reply::{Outcome, Reply},
     state::{KnownCopy, Machines, Node, State},
 };
@@ -20,7 +21,7 @@ impl State {
     /// Whether the position is not in this log. `is_newest` says that the state has all that was committed when a host named it.
     pub fn lacks(&self, position: Position, is_newest: bool) -> bool {
         // A log that was reverted to before an upgrade has no timelines, but its hosts have.
-        let has_timelines = self.level >= Level::HAS_TIMELINES || position.timeline.is_some();
+        let has_timelines = self.level >= migration::HAS_TIMELINES || position.timeline.is_some();
         let Some(cluster) = self.cluster.as_ref().filter(|_| has_timelines) else { return false };
         cluster.timelines.contradict(self.applied, position) || (is_newest && position.index > self.applied)
     }
@@ -82,7 +83,7 @@ impl State {
     /// Stores a node whose address may have changed.
     pub(super) fn update_machine(&mut self, mut node: Node) {
         let has_moved = |before: &Node| before.description.control_addr != node.description.control_addr;
-        if self.level >= Level::KNOWS_MOVES && self.nodes.get(&node.id).is_some_and(has_moved) {
+        if self.level >= migration::KNOWS_MOVES && self.nodes.get(&node.id).is_some_and(has_moved) {
             node.machines.moved_after_id = Some(self.last_id);
         }
         self.nodes.insert(node.id, node);

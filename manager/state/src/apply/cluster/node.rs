@@ -1,7 +1,7 @@
 //! How nodes join, change and leave.
 
 use shoal_common::{
-    Invalid, Level, NodeId, WorkloadId,
+    Invalid, NodeId, WorkloadId,
     mesh::NodeIndex,
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use crate::{
     apply::{Entry, not_found},
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{DataPath, Node, NodeKey, State},
 };
@@ -100,13 +101,14 @@ impl State {
             || node.description.unreached_only != description.unreached_only
             || node.description.refuses_mesh() != description.refuses_mesh();
         // A host describes itself a moment before it counts as ready again. Its tasks must not be replaced in between.
-        let restarts = node.restarts.filter(|_| self.level >= Level::JUDGES_HOSTS && node.liveness == Liveness::Down);
+        let restarts =
+            node.restarts.filter(|_| self.level >= migration::JUDGES_HOSTS && node.liveness == Liveness::Down);
         let mut machines = node.machines.clone();
         if let Some(boots) = node
             .description
             .boot_id
             .zip(description.boot_id)
-            .filter(|_| has_booted && self.level >= Level::KNOWS_MACHINES)
+            .filter(|_| has_booted && self.level >= migration::KNOWS_MACHINES)
         {
             machines.note_boot(boots.into(), node.liveness == Liveness::Down, entry.at);
         }
@@ -167,7 +169,7 @@ impl State {
     pub(in crate::apply) fn give_up_node(&mut self, entry: Entry, id: NodeId, force: bool) -> Outcome {
         let has_left = self.nodes.get(&id).is_some_and(|node| node.left);
         self.remove_node(entry, id, force)?;
-        let given_up = self.claims_on(id).filter(|_| !has_left && self.level < Level::KNOWS_DIRECTORIES);
+        let given_up = self.claims_on(id).filter(|_| !has_left && self.level < migration::KNOWS_DIRECTORIES);
         let given_up = given_up.map(|(claim, _)| claim.id);
         for claim in given_up.collect::<Vec<_>>() {
             self.claims.remove(&claim);
@@ -184,7 +186,7 @@ impl State {
             return Err(Rejection::NodeIsReady { node: self.node_name(id) });
         }
         // The user asserts that a silent host is off. Like those of a host that has left, its tasks then pass their addresses on.
-        if node.liveness == Liveness::Down && self.level >= Level::KEEPS_ADDRESSES {
+        if node.liveness == Liveness::Down && self.level >= migration::KEEPS_ADDRESSES {
             let node = Node { left: true, ..node.clone() };
             self.nodes.insert(id, node);
         }
@@ -221,7 +223,7 @@ impl State {
             (node.left, node.liveness, node.liveness_since) = (true, Liveness::Down, entry.at);
         }
         // A manager that is locked, or cannot open its log, has not demoted itself.
-        if self.level >= Level::KNOWS_MACHINES && self.managers().any(|other| other.id != id) {
+        if self.level >= migration::KNOWS_MACHINES && self.managers().any(|other| other.id != id) {
             node.role = Role::Worker;
         }
         self.nodes.insert(id, node);
@@ -233,7 +235,7 @@ impl State {
 
     /// Ignores nodes that have left or were removed.
     pub(in crate::apply) fn set_liveness(&mut self, entry: Entry, nodes: &[(NodeId, Liveness)]) -> Outcome {
-        let (mut made, ends_restarts) = (0, self.level >= Level::JUDGES_HOSTS);
+        let (mut made, ends_restarts) = (0, self.level >= migration::JUDGES_HOSTS);
         // An outage lasts until the entry that ends it.
         self.note_outage(entry);
         for (id, liveness) in nodes {

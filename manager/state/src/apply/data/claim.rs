@@ -1,7 +1,7 @@
 //! How claims begin, move and end.
 
 use shoal_common::{
-    Level, Name, NodeId, TaskId, Timestamp,
+    Name, NodeId, TaskId, Timestamp,
     data::{SlotName, Storage, VolumeInstanceId},
     service::{Backing, VolumeName},
     unnamed::TaskPath,
@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     apply::{Entry, not_found},
     command::DataChange,
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{Claim, ClaimKey, Data, MoveLease, State, Task},
 };
@@ -119,7 +120,7 @@ impl State {
     }
 
     fn abandon(&mut self, entry: Entry, of: &SlotName, volume: Option<&Storage>) -> Result<(), Rejection> {
-        let knows_directories = self.level >= Level::KNOWS_DIRECTORIES;
+        let knows_directories = self.level >= migration::KNOWS_DIRECTORIES;
         let service = self.services.named(of.service.as_str());
         let live = service.and_then(|service| self.tasks.get(self.slots.get(&(service.id, of.slot))?));
         let is_meant = |source: &str, data: Option<&Data>| {

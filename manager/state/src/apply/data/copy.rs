@@ -1,7 +1,7 @@
 //! Decides which upload each writable copy has. A deploy, a rollback and a one-off command do that, and no task's start does.
 
 use shoal_common::{
-    Level, Name, NodeId, ServiceId, TaskId,
+    Name, NodeId, ServiceId, TaskId,
     copy::{CopyPath, Sent},
     service::{Mount, UpdateState},
 };
@@ -13,6 +13,7 @@ use std::{
 use crate::{
     apply::Entry,
     command::{Command, StackSpec},
+    migration,
     state::{CopiedFiles, Deploys, Service, State, Task, copy::uploads_of},
     table::{key, key_of},
 };
@@ -29,7 +30,7 @@ impl State {
     ) -> BTreeSet<String> {
         // For each copy its uploads, the best first: one that is new to its service, and not that of a job.
         let mut named: BTreeMap<CopyPath, BTreeSet<(bool, bool, &String)>> = BTreeMap::new();
-        for own in spec.services.iter().map(|it| &it.spec).filter(|_| self.level >= Level::NAMES_COPIES) {
+        for own in spec.services.iter().map(|it| &it.spec).filter(|_| self.level >= migration::NAMES_COPIES) {
             let had = self.services.named(own.name.as_str()).map(|it| self.uploads_in_effect(it)).unwrap_or_default();
             for (path, upload) in uploads_of(own) {
                 let is_as_before = had.get(&path) == Some(&upload);
@@ -73,7 +74,7 @@ impl State {
 
     /// Lets the copies follow the services that this entry has changed.
     pub(in crate::apply) fn settle_copies(&mut self, before: &State, entry: Entry, command: &Command) {
-        if self.level < Level::NAMES_COPIES {
+        if self.level < migration::NAMES_COPIES {
             return;
         }
         let proven = before.proven.diff(&self.proven).map(|row| key(&row).0);

@@ -7,7 +7,7 @@ mod undo;
 
 use sha2::{Digest as _, Sha256};
 use shoal_common::{
-    Invalid, Level, LogIndex, NodeId,
+    Invalid, LogIndex, NodeId,
     data::{SlotName, VolumeInstanceId},
     file::Content,
     snapshot::{Access, OrderStatus, RepositoryName, Snapshot, SnapshotOrder, Work},
@@ -18,6 +18,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use crate::{
     apply::{Entry, not_found},
     command::{Cause, Command, Location, RestorePlan, SnapshotChange, Upkeep},
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{Order, Replaced, Repository, RestoreRequest, Restored, Setup, SlotSnapshots, Snapshots, State},
     table::sides,
@@ -222,7 +223,7 @@ impl State {
 
     /// Whether the slot has claimed another volume since its snapshot was ordered. The request then gets a new order.
     fn has_gained_volumes(&self, order: &Order) -> bool {
-        self.level >= Level::KNOWS_MOUNTS
+        self.level >= migration::KNOWS_MOUNTS
             && !order.assigned.is_fetch()
             && self.snapshot_volumes(&order.assigned.slot).len() > order.claimed.len()
     }
@@ -271,7 +272,7 @@ impl State {
         let why = format!("its data was replaced by snapshot {}", snapshot.id);
         self.move_claims(entry, (&order.claimed, &order.assigned.volumes), node, &why);
         for (volume, old) in &order.claimed {
-            let by = order.assigned.volumes.get(volume).copied().filter(|_| self.level >= Level::GUARDS_RESTORES);
+            let by = order.assigned.volumes.get(volume).copied().filter(|_| self.level >= migration::GUARDS_RESTORES);
             self.snapshots.note_replaced(*old, Replaced { volume: volume.clone(), of: slot.clone(), at: entry.at, by });
         }
         let restored =

@@ -1,7 +1,7 @@
 //! The volumes and directories of hosts. They belong to their hosts; the state only knows where they are.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     data::{Storage, VolumeInstances},
     node::Liveness,
     task::Slot,
@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use crate::{
     command::{PathsReport, VolumesReport},
+    migration,
     reply::{Outcome, Reply},
     state::{Claim, ClaimKey, Data, State},
 };
@@ -47,7 +48,7 @@ impl State {
         let is_down = |id: NodeId| self.nodes.get(&id).is_none_or(|node| node.liveness == Liveness::Down);
         // Clones have the same hostname, so only the address shows that a host has joined again before its old node is down.
         let place = |id: NodeId| self.nodes.get(&id).map(|it| (&it.description.hostname, it.description.control_addr));
-        let is_same_host = |data: &Data| match self.level >= Level::KNOWS_MACHINES {
+        let is_same_host = |data: &Data| match self.level >= migration::KNOWS_MACHINES {
             true => place(data.node) == place(node),
             false => place(node).is_some_and(|(name, _)| *name == data.host),
         };
@@ -111,7 +112,7 @@ impl State {
             // Another machine that has reported the id while this node had the claim is a copy, with older data.
             let address = |state: &Self, id| state.nodes.get(&id).map(|it| it.description.control_addr);
             let may_inherit = |state: &Self, other| {
-                state.level < Level::KNOWS_MACHINES || address(state, other) == address(state, node)
+                state.level < migration::KNOWS_MACHINES || address(state, other) == address(state, node)
             };
             if of.slot == Slot::Node(node) {
                 self.claims.remove(&id);

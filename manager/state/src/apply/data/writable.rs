@@ -1,7 +1,7 @@
 //! Records the writable mounts of tasks, and what their slots have to find again.
 
 use shoal_common::{
-    Level, Name, NodeId, ServiceId, TaskId,
+    Name, NodeId, ServiceId, TaskId,
     data::Storage,
     unnamed::UnnamedVolumes,
     writable::{Fate, HostMounts, MountKind},
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use crate::{
     apply::Entry,
     command::StackSpec,
+    migration,
     reply::{Did, Reply},
     state::{Data, Replaced, State},
 };
@@ -40,7 +41,7 @@ impl State {
                 (Fate::InSnapshots, None, Some(volume)) if mount.behind == MountKind::Unnamed => {
                     // The task's volume has been renewed, and it runs with the old one until it is replaced.
                     let is_renewed =
-                        |it: &_| self.level >= Level::NAMES_COPIES && self.snapshots.replaced.contains_key(it);
+                        |it: &_| self.level >= migration::NAMES_COPIES && self.snapshots.replaced.contains_key(it);
                     let Some(instance) = self.instance_on(node, volume).filter(|it| !is_renewed(it)) else { continue };
                     let (storage, host) = (Storage::Volume(volume.clone()), self.hostname(node));
                     let data = Data { storage, instance: Some(instance), node, host, lease: None, disk: None };
@@ -89,7 +90,7 @@ impl State {
     /// A service that is created by itself has Swarm's meaning, also if its labels put it into a stack.
     pub(in crate::apply) fn discard_unnamed_of(&mut self, created: &Reply) {
         if let Reply::Service(id, _) = created
-            && self.level >= Level::KNOWS_MOUNTS
+            && self.level >= migration::KNOWS_MOUNTS
             && self.services.get(id).is_some_and(|service| service.keeps_unnamed())
         {
             self.decide_unnamed(*id, UnnamedVolumes::Discard);

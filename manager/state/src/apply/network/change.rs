@@ -2,7 +2,7 @@
 //! link.
 
 use shoal_common::{
-    Invalid, Level, NetworkId,
+    Invalid, NetworkId,
     network::{Driver, NetworkSpec},
 };
 
@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     command::NetworkChange,
+    migration,
     reply::{Did, Outcome, Rejection, Reply},
     state::{Network, State},
 };
@@ -36,7 +37,7 @@ impl State {
         id: NetworkId,
         wanted: &NetworkSpec,
     ) -> Result<Option<Did>, Rejection> {
-        if self.level < Level::CHANGES_NETWORKS {
+        if self.level < migration::CHANGES_NETWORKS {
             return Ok((self.network(id)?.spec == *wanted).then_some(Did::Kept));
         }
         match self.change_network(id, wanted) {

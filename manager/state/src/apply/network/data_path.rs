@@ -2,12 +2,15 @@
 //! fault. And one host's word is never enough to take another out of use.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     node::{Liveness, Transport},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::state::{DataPath, Node, State};
+use crate::{
+    migration,
+    state::{DataPath, Node, State},
+};
 
 impl State {
     /// Call this after a change of what a host reports, or of its liveness. A host that is down explains its paths.
@@ -29,7 +32,7 @@ impl State {
             }
         }
         let changed = |node: &Node| {
-            let data_path = match self.level >= Level::JUDGES_HOSTS && node.description.refuses_mesh() {
+            let data_path = match self.level >= migration::JUDGES_HOSTS && node.description.refuses_mesh() {
                 true => DataPath::Broken,
                 false => verdicts.get(&node.id).copied().unwrap_or_default(),
             };

@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use shoal_common::{
-    Invalid, Level, NetworkId, NodeId, WorkloadId,
+    Invalid, NetworkId, NodeId, WorkloadId,
     assignment::EndpointAssignment,
     container::Attachment,
     network::{Driver, TRANSIT_POOLS},
@@ -11,6 +11,7 @@ use shoal_common::{
 use std::{collections::BTreeSet, net::IpAddr};
 
 use crate::{
+    migration,
     pool::overlap,
     reply::{Outcome, Rejection, Reply},
     state::{Network, NetworkKey, Node, State},
@@ -26,7 +27,7 @@ impl State {
         let mut network = self.network(id)?.clone();
         if network.spec.host_access != is_on {
             network.spec.host_access = is_on;
-            network.has_barrier = is_on && self.level >= Level::HAS_BARRIERS;
+            network.has_barrier = is_on && self.level >= migration::HAS_BARRIERS;
             self.check_host_access(&network)?;
             self.networks.insert(id, network);
         }

@@ -1,11 +1,12 @@
 //! The settings of proxies, the accounts at ACME CAs, and the certificates of routed names.
 
-use shoal_common::{Level, Timestamp, file::FileName, proxy::ProxySettings, route::HostName, text::cut};
+use shoal_common::{Timestamp, file::FileName, proxy::ProxySettings, route::HostName, text::cut};
 use std::sync::Arc;
 
 use crate::{
     apply::{Entry, not_found},
     command::{AcmeAccount, CertificateSource, RouteChange},
+    migration,
     reply::{Outcome, Reply},
     state::{Attempts, Domain, Proxy, State},
 };
@@ -77,7 +78,7 @@ impl State {
     /// Other settings of ACME may remove the cause of a failure, so the next attempt comes at once. A pause that the CA has
     /// demanded goes on.
     fn end_pauses(&mut self, entry: Entry, new: &ProxySettings) {
-        let (old, is_guarded) = (self.proxy.settings.clone(), self.level >= Level::GUARDS_CERTIFICATES);
+        let (old, is_guarded) = (self.proxy.settings.clone(), self.level >= migration::GUARDS_CERTIFICATES);
         if *old == *new || (is_guarded && old.has_acme_of(new)) {
             return;
         }
@@ -92,7 +93,7 @@ impl State {
 
     fn keep_account(&mut self, account: &AcmeAccount) {
         let last = self.proxy.account.replace(Arc::new(account.clone()));
-        if self.level >= Level::GUARDS_CERTIFICATES {
+        if self.level >= migration::GUARDS_CERTIFICATES {
             let all = last.into_iter().chain(std::mem::take(&mut self.proxy.former_accounts));
             let others = all.filter(|it| it.directory != account.directory);
             self.proxy.former_accounts = others.take(Proxy::MAX_FORMER_ACCOUNTS).collect();
@@ -101,7 +102,7 @@ impl State {
 
     /// The versions of a new secret begin at 1, so a name would take it for the removed secret that it has read before.
     pub(crate) fn read_secret_again(&mut self, secret: &FileName) {
-        if self.level < Level::GUARDS_CERTIFICATES {
+        if self.level < migration::GUARDS_CERTIFICATES {
             return;
         }
         let is_it = |source: &CertificateSource| matches!(source, CertificateSource::Secret(name, _) if name == secret);

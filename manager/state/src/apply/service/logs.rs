@@ -1,16 +1,15 @@
 //! Records which hosts keep the output of ended tasks.
 
-use shoal_common::Level;
-
 use crate::{
     apply::Entry,
+    migration,
     state::{State, Task},
     table::{key, sides},
 };
 
 impl State {
     pub(in crate::apply) fn settle_log_hosts(&mut self, before: &State, entry: Entry) {
-        if self.level < Level::KEEPS_LOGS {
+        if self.level < migration::KEEPS_LOGS {
             return;
         }
         let has_ended = |task: &Task| task.status.state.is_terminal();

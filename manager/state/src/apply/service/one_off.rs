@@ -1,9 +1,10 @@
 //! One-offs ([`shoal_common::one_off`]) borrow the claims of their base, and end with their stack.
 
-use shoal_common::{Level, Name, data::SlotName, service::ServiceSpec, task::Slot};
+use shoal_common::{Name, data::SlotName, service::ServiceSpec, task::Slot};
 
 use crate::{
     apply::Entry,
+    migration,
     reply::Rejection,
     rights::Object,
     state::{Claim, Service, State},
@@ -52,7 +53,8 @@ impl State {
             placed.peek().is_some() && placed.all(|task| task.status.state.is_terminal())
         };
         let one_offs = self.services.values().filter(|it| it.spec.one_off_of().is_some() && uses_it(&it.spec));
-        let ids = one_offs.filter(|_| self.level >= Level::RUNS_ONE_OFFS).filter(has_ended).map(|service| service.id);
+        let ids =
+            one_offs.filter(|_| self.level >= migration::RUNS_ONE_OFFS).filter(has_ended).map(|service| service.id);
         Vec::from_iter(ids).into_iter().try_for_each(|id| self.remove_service(entry, id).map(drop))
     }
 

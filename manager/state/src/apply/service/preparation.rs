@@ -1,8 +1,8 @@
 //! Records the preparations that run before a task is replaced.
 
 use shoal_common::{
-    Level, LogIndex, NodeId, ServiceId, TaskId, WorkloadId, assignment::PreparationAssignment,
-    preparation::PreparationStatus, task::Slot,
+    LogIndex, NodeId, ServiceId, TaskId, WorkloadId, assignment::PreparationAssignment, preparation::PreparationStatus,
+    task::Slot,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -10,6 +10,7 @@ use crate::{
     apply::{Entry, network::ports::fixed_ports},
     assign::task_assignment,
     command::PreparationReport,
+    migration,
     reply::{Outcome, Reply},
     state::{Preparation, State},
 };
@@ -29,7 +30,7 @@ impl State {
         let Some(service) = self.services.get(&task.service) else { return false };
         let Some((spec, host)) = service.spec_at(spec_version).zip(self.nodes.get(&node)) else { return false };
         let needs_task = spec.needs_more_than_images() || self.never_pulls(service);
-        let next = (self.level >= Level::PREPARES_TASKS && needs_task).then(|| {
+        let next = (self.level >= migration::PREPARES_TASKS && needs_task).then(|| {
             let mut next = self.pending_task(entry, service, (spec_version, spec), task.slot);
             next.ports = fixed_ports(&next);
             // The old task may hold devices that the new one gets. The host cannot check those.
@@ -50,7 +51,7 @@ impl State {
             let Some(slot) = self.preparations_by_node.get(&(report.node, report.pull)).copied() else { continue };
             let before = self.preparations.get(&slot).expect("a preparation in the index exists");
             let has_failed = matches!(report.status, PreparationStatus::Failed(_));
-            let since = if has_failed && self.level >= Level::PREPARES_TASKS { entry.at } else { before.since };
+            let since = if has_failed && self.level >= migration::PREPARES_TASKS { entry.at } else { before.since };
             self.put_preparation(
                 slot,
                 Preparation { status: report.status.clone(), since, ..Preparation::clone(before) },

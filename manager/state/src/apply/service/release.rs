@@ -1,7 +1,7 @@
 //! Records the evidence for and against the new version of a service.
 
 use shoal_common::{
-    Level, LogIndex, ServiceId, TaskId, Timestamp,
+    LogIndex, ServiceId, TaskId, Timestamp,
     health::StartChecks,
     route::{Check, Route, RouteCheck},
     service::ServiceSpec,
@@ -12,6 +12,7 @@ use std::collections::BTreeSet;
 use crate::{
     TaskReport,
     apply::Entry,
+    migration,
     state::{PendingRoutes, Service, State, Task},
 };
 
@@ -23,7 +24,7 @@ impl State {
         version: LogIndex,
         spec: &ServiceSpec,
     ) -> StartChecks {
-        if self.level < Level::PROVES_RELEASES {
+        if self.level < migration::PROVES_RELEASES {
             return StartChecks::default();
         }
         let is_newest = version == service.spec_version;
@@ -52,7 +53,7 @@ impl State {
         let guarded =
             Vec::from_iter(self.routed().take_while(|_| !changed.is_empty()).filter(is_guarded).map(|it| it.id));
         for id in changed.into_iter().filter(is_new).chain(guarded) {
-            let Some(service) = self.services.get(&id).filter(|_| self.level >= Level::PROVES_RELEASES) else {
+            let Some(service) = self.services.get(&id).filter(|_| self.level >= migration::PROVES_RELEASES) else {
                 continue;
             };
             // The other service must not answer requests that this route would refuse.

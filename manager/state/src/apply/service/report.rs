@@ -1,13 +1,14 @@
 //! Reports of agents on their tasks.
 
 use shoal_common::{
-    Level, TaskId,
+    TaskId,
     task::{Actor, DesiredState, TaskState, TaskStatus},
 };
 
 use crate::{
     apply::Entry,
     command::TaskReport,
+    migration,
     reply::{Outcome, Reply},
     state::State,
 };
@@ -29,7 +30,7 @@ impl State {
                 TaskStatus { state: report.state, since: entry.at, message: report.message.clone(), exit_code: None };
             return self.change_task(report.task, |task| task.status = status);
         }
-        let may_recover = self.level >= Level::JUDGES_HOSTS
+        let may_recover = self.level >= migration::JUDGES_HOSTS
             && (task.status.state, report.state) == (TaskState::Running, TaskState::Unhealthy)
             && self.services.get(&task.service).is_some_and(|service| service.spec.job.is_none());
         let is_news = self.note(entry, report);

@@ -1,13 +1,16 @@
 //! What the state records for restarts: how often and where the tasks of a slot fail, and which tasks their hosts may resume.
 
 use shoal_common::{
-    Level, NodeId, ServiceId, TaskId,
+    NodeId, ServiceId, TaskId,
     service::{RestartCondition, RestartPolicy, ServiceSpec},
     task::{DesiredState, Slot, TaskState},
 };
 use std::time::Duration;
 
-use crate::state::{State, Task, TriedHosts, slots_of};
+use crate::{
+    migration,
+    state::{State, Task, TriedHosts, slots_of},
+};
 
 /// If a task fails after it has run for this long, the count of failures in its slot starts again.
 const STABLE_AFTER: Duration = Duration::from_secs(60);
@@ -15,7 +18,7 @@ const STABLE_AFTER: Duration = Duration::from_secs(60);
 impl State {
     /// Counts a task whose host has just reported its end. An end that is not a failure resets the count.
     pub(in crate::apply) fn count_end(&mut self, id: TaskId) {
-        let Some(task) = self.tasks.get(&id).filter(|_| self.level >= Level::KNOWS_FAILURES) else { return };
+        let Some(task) = self.tasks.get(&id).filter(|_| self.level >= migration::KNOWS_FAILURES) else { return };
         let (slot, version) = ((task.service, task.slot), task.spec_version);
         let has_failed = matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
         let has_failed = has_failed && task.desired == DesiredState::Running;
@@ -46,7 +49,7 @@ impl State {
         let task = self
             .tasks
             .get(&id)
-            .filter(|task| self.level >= Level::JUDGES_HOSTS && self.services.contains_key(&task.service));
+            .filter(|task| self.level >= migration::JUDGES_HOSTS && self.services.contains_key(&task.service));
         let Some((task, node)) = task.and_then(|task| Some((task, task.node?))) else { return };
         let (slot, version) = ((task.service, task.slot), task.spec_version);
         // A global service has thousands of slots, and each has only one host.
@@ -79,7 +82,7 @@ impl State {
     /// elsewhere meanwhile. Nor may those whose data may have been restored elsewhere.
     pub(in crate::apply) fn resumes(&self, spec: &ServiceSpec) -> bool {
         let stays = spec.job.is_none() && spec.snapshots.recover_after.is_none();
-        self.level >= Level::RESUMES_TASKS && stays && spec.restart.condition != RestartCondition::None
+        self.level >= migration::RESUMES_TASKS && stays && spec.restart.condition != RestartCondition::None
     }
 
     /// Whether the slot has served with the task's version: on this node, or where its last end was recorded.
@@ -90,11 +93,11 @@ impl State {
         let last = tried.and_then(|tried| self.tasks.get(&tried.task));
         let mut earlier = last.map(AsRef::as_ref).into_iter().chain(self.tasks_of_node(node));
         let has_run = |other: &Task| other.role() == task.role() && (other.started.is_some() || other.is_restart);
-        self.level >= Level::MARKS_RESTARTS && (has_served || earlier.any(has_run))
+        self.level >= migration::MARKS_RESTARTS && (has_served || earlier.any(has_run))
     }
 
     pub(in crate::apply) fn restart_in_place(&self, spec: &ServiceSpec) -> Option<RestartPolicy> {
-        (self.level >= Level::JUDGES_HOSTS && self.resumes(spec)).then_some(spec.restart)
+        (self.level >= migration::JUDGES_HOSTS && self.resumes(spec)).then_some(spec.restart)
     }
 
     /// Updates the tasks after a policy of their service has changed, which creates no new tasks.

@@ -1,11 +1,12 @@
 //! Records the failures of sidecars, and decides which of them count against an update.
 
-use shoal_common::{Level, LogIndex, Name, Timestamp, container::Phase, service::Sidecar};
+use shoal_common::{LogIndex, Name, Timestamp, container::Phase, service::Sidecar};
 use std::collections::BTreeSet;
 
 use crate::{
     apply::Entry,
     command::ContainerReport,
+    migration,
     state::{Service, SidecarFailure, State, Task},
 };
 
@@ -14,7 +15,7 @@ impl State {
     /// sidecar as restarting for as long as it is failing.
     pub fn sidecar_news(&self, report: &ContainerReport) -> Option<(&Task, &Name)> {
         // The ids of a task's sidecars follow its own.
-        let (_, task) = self.tasks.get_prev(&report.container).filter(|_| self.level >= Level::WATCHES_SIDECARS)?;
+        let (_, task) = self.tasks.get_prev(&report.container).filter(|_| self.level >= migration::WATCHES_SIDECARS)?;
         let (_, Sidecar { name, .. }) = task.sidecars().find(|(id, _)| *id == report.container)?;
         let was_failing = task.failed_sidecars.get(name).is_some_and(|failure| failure.is_failing);
         let is_news = was_failing != (report.phase == Phase::Restarting);
@@ -41,7 +42,7 @@ impl State {
         next: &Service,
         now: Timestamp,
     ) -> BTreeSet<Name> {
-        if self.level < Level::WATCHES_SIDECARS {
+        if self.level < migration::WATCHES_SIDECARS {
             return BTreeSet::new();
         }
         let (version, monitor) = (good.unwrap_or(before.spec_version), next.spec.update.monitor);

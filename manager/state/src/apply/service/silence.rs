@@ -1,13 +1,13 @@
 //! Records what is known about silent hosts, and about tasks that may still run.
 
 use shoal_common::{
-    Level, LogIndex, NodeId, ServiceId, TaskId, Timestamp, assignment::LeaseTerm, data::SlotName, node::Liveness,
-    task::Slot,
+    LogIndex, NodeId, ServiceId, TaskId, Timestamp, assignment::LeaseTerm, data::SlotName, node::Liveness, task::Slot,
 };
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     apply::{Entry, not_found},
+    migration,
     reply::{Outcome, Reply},
     state::{State, Task, lease_of},
 };
@@ -28,7 +28,7 @@ impl State {
 
     /// Remembers the time if most hosts are silent or have just booted.
     pub(in crate::apply) fn note_outage(&mut self, entry: Entry) {
-        if self.level >= Level::KNOWS_SILENCE && self.is_in_outage(entry.at) {
+        if self.level >= migration::KNOWS_SILENCE && self.is_in_outage(entry.at) {
             self.outage = Some(entry.at);
         }
     }
@@ -66,7 +66,7 @@ impl State {
 
     /// Keeps the index of stopping tasks up to date. A removed service is forgotten with its last such task.
     pub(in crate::apply) fn note_stopping(&mut self, task: &Task) {
-        if self.level < Level::KNOWS_SILENCE {
+        if self.level < migration::KNOWS_SILENCE {
             return;
         }
         if task.is_stopping() {

@@ -1,7 +1,7 @@
 //! Tasks: the orchestrator's decisions. A decision is skipped if the state that it was based on has changed.
 
 use shoal_common::{
-    Level, LogIndex, NodeId, ServiceId, TaskId,
+    LogIndex, NodeId, ServiceId, TaskId,
     data::{SlotName, VolumeInstances},
     node::{Availability, Liveness},
     service::{Mode, NetworkAttachment, ServiceSpec},
@@ -12,6 +12,7 @@ use std::sync::Arc;
 use crate::{
     apply::{Entry, not_found},
     command::{Contact, TaskChange},
+    migration,
     reply::{Outcome, Rejection, Reply},
     state::{Node, Service, State, Task},
 };
@@ -98,7 +99,7 @@ impl State {
             (Mode::Replicated { replicas }, Slot::Replica(n)) => {
                 // Before level 6, a slot above the replica count is allowed only if it has data.
                 (1..=replicas).contains(&n)
-                    || (self.level >= Level::KEEPS_VERSIONS && n > 0 && replicas > 0)
+                    || (self.level >= migration::KEEPS_VERSIONS && n > 0 && replicas > 0)
                     || self.data_of(SlotName { service: of.spec.name.clone(), slot }, &of.spec).next().is_some()
             }
             (Mode::Global, Slot::Node(n)) => self.nodes.contains_key(&n),
@@ -132,7 +133,7 @@ impl State {
         }
         let Some(task) = self.add_task(entry, service, spec_version, slot, node, why_pending) else { return false };
         self.successors.insert((service, slot), task);
-        if self.level >= Level::PREPARES_TASKS {
+        if self.level >= migration::PREPARES_TASKS {
             self.forget_preparation((service, slot));
         }
         true
@@ -141,7 +142,7 @@ impl State {
     /// Whether a successor may start beside this task. With stop-first, that needs a task whose end cannot be known,
     /// and which has no shared storage to itself.
     fn may_overlap(&self, id: TaskId) -> bool {
-        let Some(task) = self.tasks.get(&id).filter(|_| self.level >= Level::KNOWS_SILENCE) else { return true };
+        let Some(task) = self.tasks.get(&id).filter(|_| self.level >= migration::KNOWS_SILENCE) else { return true };
         let starts_first = self.services.get(&task.service).is_some_and(|it| self.starts_first(it, task.slot));
         // A frozen task would run again if its host returned, so it has to be given up first.
         let is_harmless = task.lease.is_none() && !self.may_still_write(task);
@@ -204,7 +205,7 @@ impl State {
             restart: self.restart_in_place(&service.spec),
             may_waive_lease: false,
             failed_sidecars: Default::default(),
-            records_sidecars: self.level >= Level::WATCHES_SIDECARS && !spec.sidecars.is_empty(),
+            records_sidecars: self.level >= migration::WATCHES_SIDECARS && !spec.sidecars.is_empty(),
             ends_with_drain: false,
             lease_term: Default::default(),
             may_recover: false,
@@ -214,7 +215,7 @@ impl State {
             hostname: None,
             instances: VolumeInstances::new(),
             has_claimed: false,
-            resumes: self.resumes(if self.level >= Level::KEEPS_VERSIONS { &service.spec } else { spec }),
+            resumes: self.resumes(if self.level >= migration::KEEPS_VERSIONS { &service.spec } else { spec }),
             failures: None,
             created: entry.at,
             started: None,
@@ -252,7 +253,7 @@ impl State {
         };
         let restarts = |node: &Node| {
             let is_own = |task: &Task| task.slot == slot && task.service_name == spec.name;
-            self.level >= Level::JUDGES_HOSTS
+            self.level >= migration::JUDGES_HOSTS
                 && (node.availability, node.liveness) == (Availability::Pause, Liveness::Ready)
                 && self.tasks_of_node(node.id).any(is_own)
         };
@@ -283,7 +284,7 @@ impl State {
                 (task.ports, task.given, task.instances) = (ports, given, instances);
                 task.data = self.slot_data(task, node);
                 (task.lease, task.directories) = (self.lease_for(task, node), self.claimed_directories(task));
-                task.may_waive_lease = task.lease.is_some() && self.level >= Level::JUDGES_HOSTS;
+                task.may_waive_lease = task.lease.is_some() && self.level >= migration::JUDGES_HOSTS;
                 task.is_restart = self.is_restart(task, node);
                 task.node = Some(node);
                 task.status.state = TaskState::Assigned;

@@ -1,7 +1,7 @@
 //! Updates of services: when one begins, and the steps that it takes by itself.
 
 use shoal_common::{
-    Invalid, Level, LogIndex, ServiceId, TaskId, Timestamp,
+    Invalid, LogIndex, ServiceId, TaskId, Timestamp,
     service::{Milestone, ServiceSpec, UpdateState},
     task::{DesiredState, TaskState},
 };
@@ -10,6 +10,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use super::version::has_same_tasks;
 use crate::{
     apply::Entry,
+    migration,
     reply::Rejection,
     state::{Service, State, Task, UpdateStatus},
 };
@@ -18,10 +19,10 @@ impl State {
     /// The version of running tasks that were created from an equal spec, so that a rollback keeps them. `None` if
     /// there are none, or if the user forces new tasks.
     pub(in crate::apply) fn version_of_live_tasks(&self, before: &Service, next: &ServiceSpec) -> Option<LogIndex> {
-        if self.level >= Level::KEEPS_VERSIONS {
+        if self.level >= migration::KEEPS_VERSIONS {
             return self.equal_version(before, next);
         }
-        if self.level < Level::HAS_GUESTS || before.spec.forced != next.forced || next.job.is_some() {
+        if self.level < migration::HAS_GUESTS || before.spec.forced != next.forced || next.job.is_some() {
             return None;
         }
         let earlier = before.versions().into_iter().find(|earlier| has_same_tasks(&earlier.spec, next))?;
@@ -32,7 +33,7 @@ impl State {
     /// Whether the service's current version has failed: the update to it was paused, or none of its tasks runs, and
     /// one has failed or does not become ready.
     pub(in crate::apply) fn has_failed(&self, service: &Service) -> bool {
-        if self.level < Level::KNOWS_FAILURES || service.spec.job.is_some() {
+        if self.level < migration::KNOWS_FAILURES || service.spec.job.is_some() {
             return false;
         }
         let tasks = || self.tasks_of_service(service.id).filter(|task| task.spec_version == service.spec_version);
@@ -42,7 +43,7 @@ impl State {
         };
         // A host says what a starting task waits for once that has taken a while.
         let is_held = |task: &Task| {
-            self.level >= Level::PROVES_RELEASES
+            self.level >= migration::PROVES_RELEASES
                 && service.update.as_ref().is_some_and(|update| update.state == UpdateState::Updating)
                 && task.status.state == TaskState::Starting
                 && !task.status.message.is_empty()
@@ -61,7 +62,7 @@ impl State {
         now: &Service,
         rollback: bool,
     ) -> Option<UpdateStatus> {
-        if self.level < Level::HAS_GUESTS || now.spec.job.is_some() {
+        if self.level < migration::HAS_GUESTS || now.spec.job.is_some() {
             return None;
         }
         let is_version = before.spec.is_other_version(&now.spec);
@@ -71,7 +72,7 @@ impl State {
         };
         // A slot that has returned to its last good version may have no live task at the moment.
         let is_paused =
-            self.level >= Level::KEEPS_VERSIONS && before.update.as_ref().is_some_and(|it| it.state.is_paused());
+            self.level >= migration::KEEPS_VERSIONS && before.update.as_ref().is_some_and(|it| it.state.is_paused());
         let begins = before.spec_version != now.spec_version || (!only_scales && (is_paused || is_old(now.id)));
         if !begins {
             return before.update.clone();
@@ -111,7 +112,7 @@ impl State {
             *until == Milestone::Started && self.services.get(other).is_some_and(is_new)
         };
         // Compose would restart a dependent that has come too early, and only `up` sets this part of the policy.
-        let follows_restart = self.level >= Level::PROVES_RELEASES
+        let follows_restart = self.level >= migration::PROVES_RELEASES
             && service.spec.update.waits_for_health
             && service.awaits.iter().any(is_fresh);
         let Some(service) = self.services.get_mut(&id) else { return false };
@@ -157,7 +158,7 @@ impl State {
         let spec = service.spec.at_version_of(&earlier.spec);
         let version = service.version;
         self.update_service(entry, id, version, &spec, true).map_err(|refused| stored_wording(&refused))?;
-        let keeps_failures = self.level >= Level::KNOWS_FAILURES;
+        let keeps_failures = self.level >= migration::KNOWS_FAILURES;
         let replaced = self.services.get_mut(&id).and_then(|service| service.earlier.first_mut());
         if let Some(replaced) = replaced.filter(|replaced| keeps_failures && replaced.version == version) {
             Arc::make_mut(replaced).has_failed = true;

@@ -1,13 +1,16 @@
 //! Keeps the former versions of services for as long as slots need them.
 
 use shoal_common::{
-    Level, LogIndex, ServiceId, TaskId,
+    LogIndex, ServiceId, TaskId,
     service::{Mode, ServiceSpec, UpdateState},
     task::{DesiredState, Slot, TaskState},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::state::{Former, Service, State, Task, slots_of};
+use crate::{
+    migration,
+    state::{Former, Service, State, Task, slots_of},
+};
 
 impl State {
     /// The former version whose tasks equal those of `next`, so that a return to it restarts none of them. `None` if
@@ -23,7 +26,7 @@ impl State {
 
     /// The version that slots keep while the update that replaces `before` has not proven another.
     pub(in crate::apply) fn last_good(&self, before: &Service) -> Option<LogIndex> {
-        if self.level < Level::KEEPS_VERSIONS {
+        if self.level < migration::KEEPS_VERSIONS {
             return None;
         }
         let has_worked = |task: &Task| {
@@ -44,7 +47,7 @@ impl State {
     /// Call this when a task has ended. It may have begun to run only after an update had replaced its version, because its host
     /// was away. If it has lasted, and no version had worked before, its version is the last good one.
     pub(in crate::apply) fn note_first_good(&mut self, id: TaskId) {
-        let Some(task) = self.tasks.get(&id).filter(|_| self.level >= Level::MARKS_RESTARTS) else { return };
+        let Some(task) = self.tasks.get(&id).filter(|_| self.level >= migration::MARKS_RESTARTS) else { return };
         let (service, version) = (task.service, task.spec_version);
         let lacks_it = self.services.get(&service).is_some_and(|service| {
             service.unfinished_update().is_some_and(|it| it.good.is_none())
@@ -57,7 +60,7 @@ impl State {
     }
 
     fn counts_as_job(&self, service: &Service) -> bool {
-        service.spec.job.is_some() || (self.level >= Level::FOLLOWS_COMPOSE && service.can_complete(self.level))
+        service.spec.job.is_some() || (self.level >= migration::FOLLOWS_COMPOSE && service.can_complete(self.level))
     }
 
     /// Whether each slot of a job has completed with this version.
@@ -68,7 +71,7 @@ impl State {
             Mode::Replicated { replicas } => replicas as usize,
             Mode::Global => slots(|_| true).len(),
         };
-        self.level >= Level::KEEPS_VERSIONS
+        self.level >= migration::KEEPS_VERSIONS
             && self.counts_as_job(job)
             && (job.completed == Some(version)
                 || slots(|t| t.status.state == TaskState::Complete).len() >= wanted().max(1))

@@ -1,11 +1,12 @@
 //! Records the deploys of a stack, and rolls it back by deploying a spec that it had before.
 
-use shoal_common::{Invalid, Level, Name, file::FileMount, service::ServiceSpec};
+use shoal_common::{Invalid, Name, file::FileMount, service::ServiceSpec};
 use std::sync::Arc;
 
 use crate::{
     apply::{Entry, not_found, service::version::has_same_tasks},
     command::{Command, Proposal, StackSpec},
+    migration,
     reply::{Did, Outcome, Rejection, Reply},
     state::{Deploy, Deploys, Release, Service, Stack, State, Task},
 };
@@ -45,7 +46,7 @@ impl State {
             Command::RollBackStack { name, to } => (name, None, before.deploy_before(name, *to).ok()),
             _ => return,
         };
-        let (Reply::Stack(changes), true) = (reply, self.level >= Level::LISTS_RELEASES) else { return };
+        let (Reply::Stack(changes), true) = (reply, self.level >= migration::LISTS_RELEASES) else { return };
         let mut changes = Vec::from_iter(changes.iter().filter(|it| !matches!(it.did, Did::Kept | Did::Left)).cloned());
         let Some(Deploys { present, releases, .. }) = self.deploys.get_mut(name).filter(|_| !changes.is_empty()) else {
             return;
@@ -84,7 +85,8 @@ impl State {
 
     /// Call this before a service's update is replaced, because only that shows a rollback.
     pub(in crate::apply) fn remember_rollback(&mut self, service: &Service) {
-        let stack = service.owner.as_ref().map(|owner| &owner.stack).filter(|_| self.level >= Level::LISTS_RELEASES);
+        let stack =
+            service.owner.as_ref().map(|owner| &owner.stack).filter(|_| self.level >= migration::LISTS_RELEASES);
         let is_news = |it: &Deploys| {
             !it.has_gone_back
                 && went_back(service, &it.present)
@@ -98,7 +100,8 @@ impl State {
 
     /// Call this before a service is changed or removed, because only its tasks show that it has completed.
     pub(in crate::apply) fn remember_completion(&mut self, service: &Service) {
-        let counts = self.level >= Level::LISTS_RELEASES && service.can_complete(self.level) && !service.is_scheduled();
+        let counts =
+            self.level >= migration::LISTS_RELEASES && service.can_complete(self.level) && !service.is_scheduled();
         let Some(stack) = service.owner.as_ref().map(|owner| &owner.stack).filter(|_| counts) else { return };
         // A worker that has ended with 0 once, and was started again, must return with a rollback.
         let serves = |task: &Task| task.is_serving() && task.spec_version == service.spec_version;
@@ -183,7 +186,8 @@ impl State {
         let StackSpec { networks, files, mut services, policies, is_partial, is_for_one_off, .. } = whole;
         // A restart gives its services as the cluster has them: perhaps stopped, with versions of files that will be gone, and with
         // only the dependencies among them.
-        let last = last.filter(|_| asked.is_partial && asked.project.is_none() && self.level >= Level::NAMES_COPIES);
+        let last =
+            last.filter(|_| asked.is_partial && asked.project.is_none() && self.level >= migration::NAMES_COPIES);
         for (own, last) in services.iter_mut().filter_map(|own| Some((own, last?))) {
             own.spec.start();
             own.spec.files_mut().for_each(|file| file.version = 0);
@@ -201,7 +205,7 @@ impl State {
 
     /// Records a deploy. If `replaced_has_failed`, no rollback returns to the deploy that this one replaces.
     pub(in crate::apply) fn record_deploy(&mut self, name: &Name, present: Deploy, replaced_has_failed: bool) {
-        if self.level < Level::KNOWS_FAILURES {
+        if self.level < migration::KNOWS_FAILURES {
             return;
         }
         let mut releases = Vec::new();

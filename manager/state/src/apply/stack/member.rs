@@ -1,12 +1,13 @@
 //! Docker's clients deploy a stack one object at a time, and name the stack only in a label. So an object that is
 //! created with that label joins the stack, and `shoal stack deploy` and `shoal stack rm` can manage it.
 
-use shoal_common::{Level, name::Labels};
+use shoal_common::name::Labels;
 use std::sync::Arc;
 
 use crate::{
     apply::Entry,
     command::Command,
+    migration,
     reply::Reply,
     state::{Stack, State, labelled_stack},
 };
@@ -14,7 +15,7 @@ use crate::{
 impl State {
     /// Updates which objects belong to stacks after a command has succeeded.
     pub(in crate::apply) fn follow_stack_labels(&mut self, entry: Entry, command: &Command, reply: &Reply) {
-        if self.level < Level::HAS_OWNERS {
+        if self.level < migration::HAS_OWNERS {
             return;
         }
         match (command, reply) {

@@ -5,14 +5,14 @@
 
 use imbl::ordmap::DiffItem;
 use shoal_common::{
-    Level, Name, Reference, ServiceId, data::VolumeInstanceId, service::VolumeName, snapshot::replaced_name,
-    user::Right,
+    Name, Reference, ServiceId, data::VolumeInstanceId, service::VolumeName, snapshot::replaced_name, user::Right,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
 use super::owner::claimed_volume;
 use crate::{
     apply::Entry,
+    migration,
     reply::Rejection,
     rights::{Object, of_stack},
     state::{Claim, FormerService, Service, Shared, State, Task, Upload, UploadOwner},
@@ -52,10 +52,10 @@ impl State {
 
     /// Brings the records up to date after an entry.
     pub(in crate::apply) fn keep_owners(&mut self, before: &State, entry: Entry) {
-        if self.level < Level::KEEPS_OWNERS {
+        if self.level < migration::KEEPS_OWNERS {
             return;
         }
-        if before.level < Level::KEEPS_OWNERS {
+        if before.level < migration::KEEPS_OWNERS {
             return self.adopt_what_outlives(entry);
         }
         let has_other_inputs = before.services.diff(&self.services).next().is_some()
@@ -173,7 +173,7 @@ impl State {
     /// Whether a host that joins again may have a replaced volume of this name.
     pub(in crate::apply) fn may_return_as_replaced(&self, name: &VolumeName) -> bool {
         let digits = name.as_str().rsplit('-').next().and_then(|digits| u64::from_str_radix(digits, 16).ok());
-        let instance = digits.map(VolumeInstanceId).filter(|_| self.level >= Level::KEEPS_OWNERS);
+        let instance = digits.map(VolumeInstanceId).filter(|_| self.level >= migration::KEEPS_OWNERS);
         instance.is_some_and(|it| {
             self.snapshots.replaced.get(&it).is_some_and(|old| replaced_name(&old.volume, it) == *name)
         })

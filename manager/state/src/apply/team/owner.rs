@@ -3,7 +3,7 @@
 
 use imbl::ordmap::DiffItem;
 use shoal_common::{
-    Level, Name, ServiceId, TaskId,
+    Name, ServiceId, TaskId,
     owner::Owner,
     registry::Repositories,
     service::{Mount, MountSource, VolumeName},
@@ -13,6 +13,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
 use crate::{
     command::Command,
+    migration,
     reply::Rejection,
     rights::{Object, Rights},
     state::{Claim, Container, Service, Shared, State, labelled_stack},
@@ -73,7 +74,7 @@ impl State {
 
     /// Brings the records up to date after an entry. `caller` is the user who has requested it.
     pub(in crate::apply) fn settle_owners(&mut self, before: &State, caller: Option<Rights<'_>>) {
-        if before.level < Level::CONFINES_TEAMS {
+        if before.level < migration::CONFINES_TEAMS {
             return;
         }
         self.with_other_owner(before).into_iter().for_each(|id| self.own_service(id));

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Level, LogIndex, Name,
+    LogIndex, Name,
     data::{SlotName, VolumeInstanceId, VolumeInstances},
     service::VolumeName,
     snapshot::{HistoryId, Listed, TaggedVolume, Tags},
@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 
 use crate::{
     command::SnapshotOwner,
+    migration,
     state::{Claim, ClaimKey, State},
 };
 
@@ -43,7 +44,7 @@ impl State {
 
     /// The tags of a snapshot of the slot that this entry orders.
     pub(crate) fn snapshot_tags(&self, slot: &SlotName, index: LogIndex) -> Vec<String> {
-        if self.level < Level::KNOWS_HISTORIES {
+        if self.level < migration::KNOWS_HISTORIES {
             return Vec::new();
         }
         let volumes = self.snapshot_volumes(slot).into_iter().map(|(name, instance)| {
@@ -90,7 +91,7 @@ impl State {
     /// Whether the newest snapshot that the log knows of the slot has this data.
     pub fn has_saved(&self, slot: &SlotName, history: VolumeHistory) -> bool {
         self.snapshots.slots.get(slot).filter(|record| record.newest.is_some()).is_some_and(|record| {
-            let is_untagged = history.has_untagged || self.level < Level::KNOWS_HISTORIES;
+            let is_untagged = history.has_untagged || self.level < migration::KNOWS_HISTORIES;
             record.saved.as_ref().map_or(is_untagged, |saved| saved.histories.contains(&history.id))
         })
     }

@@ -1,13 +1,13 @@
 //! How the history of a volume passes from one instance to the next, and what the log notes of each snapshot.
 
 use shoal_common::{
-    Level,
     data::{SlotName, VolumeInstanceId},
     snapshot::{SnapshotId, Tags, Work},
 };
 
 use crate::{
     command::Entry,
+    migration,
     state::{Claim, Order, Saved, State, VolumeHistory},
     table::{key_of, sides},
 };
@@ -22,7 +22,7 @@ fn instance(claim: &Claim) -> Option<VolumeInstanceId> {
 impl State {
     /// Gives the instances that an order has fetched their histories. The replaced ones keep theirs, for an undo.
     pub(super) fn continue_histories(&mut self, entry: Entry, order: &Order) {
-        if self.level < Level::KNOWS_HISTORIES {
+        if self.level < migration::KNOWS_HISTORIES {
             return;
         }
         for (volume, old) in order.replaced() {
@@ -41,10 +41,10 @@ impl State {
 
     /// Follows the claims that an entry has changed.
     pub(super) fn settle_histories(&mut self, before: &State) {
-        if self.level < Level::KNOWS_HISTORIES {
+        if self.level < migration::KNOWS_HISTORIES {
             return;
         }
-        if before.level < Level::KNOWS_HISTORIES {
+        if before.level < migration::KNOWS_HISTORIES {
             for old in Vec::from_iter(self.claims.values().filter_map(instance)) {
                 self.snapshots.histories.insert(old, VolumeHistory { has_untagged: true, ..self.history_of(old) });
             }

@@ -1,20 +1,18 @@
 //! Notes which slots have stopped as planned, and have no snapshot of what they wrote last.
 
-use shoal_common::{
-    Level,
-    task::{DesiredState, TaskState},
-};
+use shoal_common::task::{DesiredState, TaskState};
 use std::sync::Arc;
 
 use crate::{
     command::Entry,
+    migration,
     state::{State, Task},
     table::{key_of, sides},
 };
 
 impl State {
     pub(super) fn note_stops(&mut self, before: &State, entry: Entry) {
-        if self.level < Level::GUARDS_RESTORES {
+        if self.level < migration::GUARDS_RESTORES {
             return;
         }
         let is_placed = |task: &Arc<Task>| task.node.is_some() && !task.status.state.is_terminal();

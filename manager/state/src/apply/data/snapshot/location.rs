@@ -1,13 +1,14 @@
 //! A setup at the location that the cluster has already, and the end of its right to write there.
 
 use shoal_common::{
-    Level, LogIndex,
+    LogIndex,
     snapshot::{Access, RepositoryName},
 };
 use std::sync::Arc;
 
 use crate::{
     command::{Entry, Location, Upkeep},
+    migration,
     state::State,
 };
 
@@ -16,7 +17,7 @@ impl State {
     pub(super) fn keep_location(&mut self, entry: Entry, access: &Access, location: Option<Location>) -> bool {
         let is_same =
             self.snapshots.setup.as_ref().is_some_and(|it| location.is_some() || it.access.url() == access.url());
-        let keeps = is_same && self.level >= Level::KNOWS_HISTORIES;
+        let keeps = is_same && self.level >= migration::KNOWS_HISTORIES;
         let Some(setup) = self.snapshots.setup.as_mut().filter(|_| keeps).map(Arc::make_mut) else { return false };
         (setup.access, setup.entry, setup.at) = (access.clone(), entry.index, entry.at);
         (setup.is_read_only, setup.is_taken_over) = (false, false);

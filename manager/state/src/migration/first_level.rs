@@ -1,4 +1,4 @@
-//! The state as the release 65deef2 stored it, at [`Level::FIRST`].
+//! The state as the release 65deef2 stored it, at [`migration::FIRST`].
 //!
 //! Its log entries are today's. Each manager converts its own snapshot, and replays its own rest of the log. The snapshots
 //! of two managers end at different entries. So at this level, `apply` has to decide exactly as that release did
@@ -13,7 +13,7 @@
 use ipnet::{Ipv4Net, Ipv6Net};
 use serde::Deserialize;
 use shoal_common::{
-    Level, LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, Vni,
+    LogIndex, Name, NetworkId, NodeId, ServiceId, TaskId, Timestamp, Vni,
     container::PublishedPort,
     service::{ContainerSpec, NetworkAttachment, Publish, Resources},
     task::{DesiredState, Endpoint, Slot, TaskStatus},
@@ -22,6 +22,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use crate::{
     command::RequestId,
+    migration,
     reply::Outcome,
     rows::Rows,
     state::{Cluster, Container, Network, Node, Service, State, Task, TaskSpec},
@@ -126,7 +127,7 @@ impl From<FirstState> for State {
         };
         Self {
             applied: old.applied,
-            level: Level::FIRST,
+            level: migration::FIRST,
             cluster: old.cluster.map(Arc::new),
             nodes: old.nodes,
             networks: old.networks,
@@ -154,7 +155,7 @@ impl From<FirstState> for State {
 
 impl State {
     pub(crate) fn has_first_rules(&self) -> bool {
-        self.level == Level::FIRST
+        self.level == migration::FIRST
     }
 
     /// Removes what only the first level has. The level must have been raised already.
