@@ -19,14 +19,7 @@ pub(crate) async fn connect(manager: &Manager, state: &State, node: NodeId) -> R
 }
 
 pub(crate) async fn answer<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {
-    call.await.map(Response::into_inner).map_err(|status| reason(&status))
-}
-
-pub(crate) fn reason(status: &Status) -> String {
-    match status.code() {
-        tonic::Code::Unimplemented => "its version of Shoal cannot trace".to_owned(),
-        _ => status.message().to_owned(),
-    }
+    call.await.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }
 
 pub(crate) async fn within<T>(limit: Duration, work: impl Future<Output = Result<T, String>>) -> Result<T, String> {

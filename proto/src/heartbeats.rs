@@ -1,7 +1,7 @@
-//! A host's end of its heartbeats: one stream, or a call for each to a manager of an earlier release.
+//! A host's end of its heartbeats, which travel on one stream.
 
 use futures::{SinkExt as _, channel::mpsc};
-use tonic::{Code, Status, Streaming, transport::Channel};
+use tonic::{Status, Streaming, transport::Channel};
 
 use crate::pb::{HeartbeatReply, HeartbeatRequest, dispatcher_client::DispatcherClient};
 
@@ -9,26 +9,15 @@ use crate::pb::{HeartbeatReply, HeartbeatRequest, dispatcher_client::DispatcherC
 pub struct Heartbeats {
     client: DispatcherClient<Channel>,
     stream: Option<(mpsc::Sender<HeartbeatRequest>, Streaming<HeartbeatReply>)>,
-    manager_is_old: bool,
 }
 
 impl Heartbeats {
     pub fn new(channel: Channel) -> Self {
-        Self { client: DispatcherClient::new(channel), stream: None, manager_is_old: false }
+        Self { client: DispatcherClient::new(channel), stream: None }
     }
 
     /// After an error, or if the caller stops waiting, the next heartbeat opens another stream.
     pub async fn send(&mut self, request: HeartbeatRequest) -> Result<HeartbeatReply, Status> {
-        if !self.manager_is_old {
-            match self.streamed(request.clone()).await {
-                Err(status) if status.code() == Code::Unimplemented => self.manager_is_old = true,
-                answer => return answer,
-            }
-        }
-        Ok(self.client.heartbeat(request).await?.into_inner())
-    }
-
-    async fn streamed(&mut self, request: HeartbeatRequest) -> Result<HeartbeatReply, Status> {
         let (mut requests, mut replies) = match self.stream.take() {
             Some(open) => open,
             None => {

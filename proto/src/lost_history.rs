@@ -1,6 +1,6 @@
 //! How managers refuse a host whose history they do not have.
 //!
-//! The code stands at the beginning of the message, because that is where the managers and hosts of release 0.3 have it.
+//! The code stands at the beginning of the message, because that is where the managers and hosts of release 0.4 look for it.
 
 use shoal_common::finding::Code;
 use tonic::Status;
@@ -18,7 +18,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_refusal_keeps_the_form_of_release_0_3_and_a_mention_of_its_code_is_none() {
+    fn the_refusal_keeps_the_form_of_release_0_4_and_a_mention_of_its_code_is_none() {
         assert_eq!(refusal("why").message(), "HistoryLost: why");
         assert!(is_in(&refusal("why")) && !is_in(&Status::unavailable("host HistoryLost: it is down")));
     }

@@ -32,7 +32,7 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// A server takes the first of these that the client offers.
+    /// A server takes the first of these that the client offers. A host of 0.4 offers both of the first two for heartbeats.
     const ALL: [Self; 3] = [Self::Heartbeats, Self::Calls, Self::Raft];
 
     /// The ALPN name of this purpose. All of them speak HTTP/2.
@@ -169,7 +169,5 @@ pub fn client(identity: &Identity, purpose: Purpose) -> Result<Arc<ClientConfig>
         .with_client_auth_cert(vec![identity.certificate.clone()], identity.key())
         .map_err(setup)?;
     config.alpn_protocols = vec![purpose.protocol()];
-    // Also offer the protocol for calls, because managers of earlier releases have none for heartbeats.
-    config.alpn_protocols.extend((purpose == Purpose::Heartbeats).then(|| Purpose::Calls.protocol()));
     Ok(Arc::new(config))
 }

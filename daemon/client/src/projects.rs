@@ -43,7 +43,7 @@ pub async fn stack(client: &Client, name: &str) -> Result<Option<pb::Stack>, Sta
     }
 }
 
-/// The releases of a stack, oldest first. Below feature level 7 there are none.
+/// The releases of a stack, oldest first.
 pub async fn releases(client: &Client, stack: &Name) -> Result<Vec<pb::Release>, Status> {
     let request = pb::ListStacksRequest { stacks: vec![stack.to_string()], with_releases: true };
     let stacks = client.control().list_stacks(request).await?.into_inner().stacks;

@@ -123,7 +123,9 @@ impl Gate {
         let call = attempt.call;
         attempt.calling = Some(calling);
         permit(Rights::of_socket(principal), call).map_err(refused)?;
-        if let Ok(manager) = self.handle.manager() {
+        if call.needs_state()
+            && let Ok(manager) = self.handle.manager_once_known().await
+        {
             wait_for_raise(&manager, call).await?;
         }
         if let Some(manager) = self.handle.manager().ok().filter(|_| call.is_noted()) {

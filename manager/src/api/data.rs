@@ -132,7 +132,6 @@ pub(super) async fn step(
     Ok(pb::MoveDataReply {
         slots: names(leased().map(|claim| &claim.of).collect()),
         stopping: names(leased().filter(|it| users(&state, from, it).next().is_some()).map(|it| &it.of).collect()),
-        // Clients of earlier releases do not cancel a move whose first step fails.
         waiting: match asked.step() {
             Step::Renew => waiting(&state, from, token)?,
             Step::Unspecified | Step::Begin | Step::Cancel | Step::Finish => Vec::new(),

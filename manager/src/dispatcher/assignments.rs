@@ -28,18 +28,12 @@ pub(super) struct DeltaEncoder {
     last: Option<View>,
     /// The last state that was examined.
     examined: LogIndex,
-    has_patches: bool,
 }
 
 impl DeltaEncoder {
     /// `held` is the assignment that the host has. The first state of the stream must not be older than `since`.
     pub(super) fn new(held: AssignmentVersion, since: LogIndex) -> Self {
-        Self { held, last: None, examined: since, has_patches: false }
-    }
-
-    /// Hosts of earlier releases need whole rows.
-    pub(super) fn with_patches(self, has_patches: bool) -> Self {
-        Self { has_patches, ..self }
+        Self { held, last: None, examined: since }
     }
 
     /// The next message for this state, if there is one. The first call always returns one.
@@ -61,7 +55,7 @@ impl DeltaEncoder {
         let message = match self.last.take().or_else(|| feed.recall(node, self.held)) {
             None => Message { kind: Kind::Complete(feed.whole(&now)), acknowledge: true },
             Some(before) => {
-                let Change { delta, is_news, departs } = feed.change(&before, &now, self.has_patches);
+                let Change { delta, is_news, departs } = feed.change(&before, &now);
                 if !is_news && !is_first {
                     self.last = Some(before);
                     return Ok(None);

@@ -154,7 +154,7 @@ impl Feed {
         pb::Assignment { generation: view.generation().0, endpoints: some(endpoints), ..view.rest().clone().into() }
     }
 
-    pub(super) fn change(&self, before: &View, now: &View, with_patches: bool) -> Change {
+    pub(super) fn change(&self, before: &View, now: &View) -> Change {
         let (mut rest, had) = (now.rest_changed(before), before.rest());
         let networks = now.networks_changed(before);
         let rows = networks.iter().map(|(network, old, new)| self.encoded.between(*network, old, new));
@@ -168,9 +168,9 @@ impl Feed {
             let Some(old) = had.ingress.get(service) else { return true };
             let changed = self.ingress.between(*service, old, new);
             departs |= changed.departs;
-            changed.patch.filter(|_| with_patches).map(|patch| ingress_patches.push(patch)).is_none()
+            changed.patch.map(|patch| ingress_patches.push(patch)).is_none()
         });
-        let keeps_node = rest.node.take_if(|node| with_patches && had.node.as_ref() == Some(node)).is_some();
+        let keeps_node = rest.node.take_if(|node| had.node.as_ref() == Some(node)).is_some();
         Change {
             delta: pb::AssignmentDelta { endpoints, ingress_patches, keeps_node, ..rest.into() },
             is_news,

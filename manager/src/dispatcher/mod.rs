@@ -158,7 +158,7 @@ impl Dispatcher for Dispatch {
         let (tx, rx) = mpsc::channel(assignments::UNREAD);
         let (handle, open, feed) = (self.handle.clone(), self.streams.open(node, from), self.feed(&manager));
         let held = AssignmentVersion { generation: LogIndex(r.have_generation), digest: r.have_digest };
-        let sent = DeltaEncoder::new(held, state.applied).with_patches(r.takes_patches);
+        let sent = DeltaEncoder::new(held, state.applied);
         tasks::detached("assignments of one agent", async move {
             let conditions = stale::conditions(manager.consensus.state(), node, description.conditions);
             tokio::select! {

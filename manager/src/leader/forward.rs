@@ -3,7 +3,6 @@
 use shoal_control::liveness::{PERIOD, slowness};
 use shoal_proto::pb::{RelayHeartbeatsRequest, dispatcher_client::DispatcherClient};
 use tokio::time::{Duration, Instant, sleep};
-use tonic::{Code, Response};
 
 use crate::{Heard, Manager, others::Others};
 
@@ -13,7 +12,7 @@ const WINDOW: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) async fn run(manager: Manager, heard: Heard) {
-    let (urgent, usual) = (Others::urgent(), Others::default());
+    let others = Others::urgent();
     let (mut term, mut asked) = (0, Instant::now());
     loop {
         let led = Some(manager.consensus.leadership().borrow().clone()).filter(|now| now.leader.is_some());
@@ -29,12 +28,8 @@ pub(super) async fn run(manager: Manager, heard: Heard) {
             sent: heard.backlog().sent_here().map(|index| index.0),
         };
         let began = Instant::now();
-        let forwarded = match forward(&manager, &urgent, request.clone()).await {
-            Ok(false) => forward(&manager, &usual, request).await,
-            forwarded => forwarded,
-        };
-        match forwarded {
-            Ok(_) => heard.delivered(&nodes),
+        match forward(&manager, &others, request).await {
+            Ok(()) => heard.delivered(&nodes),
             Err(why) => {
                 tracing::debug!(why, "heartbeats do not reach the leader");
                 heard.undelivered(began, size);
@@ -44,15 +39,9 @@ pub(super) async fn run(manager: Manager, heard: Heard) {
     }
 }
 
-/// Returns false if the leader is of an older version, which takes no urgent calls.
-async fn forward(manager: &Manager, others: &Others, request: RelayHeartbeatsRequest) -> Result<bool, String> {
+async fn forward(manager: &Manager, others: &Others, request: RelayHeartbeatsRequest) -> Result<(), String> {
     let leader = manager.consensus.leadership().borrow().leader.ok_or("there is no leader")?;
-    let call = |mut leader: DispatcherClient<_>| async move {
-        match leader.relay_heartbeats(request).await {
-            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(false)),
-            answer => answer.map(|_| Response::new(true)),
-        }
-    };
+    let call = |mut leader: DispatcherClient<_>| async move { leader.relay_heartbeats(request).await };
     let patience = TIMEOUT * slowness(manager.consensus.state().borrow().nodes.len());
-    others.call(manager, leader, patience, call).await
+    others.call(manager, leader, patience, call).await.map(drop)
 }

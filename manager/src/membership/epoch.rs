@@ -11,7 +11,6 @@ use std::{
     time::Duration,
 };
 use tokio::time::timeout;
-use tonic::Code;
 
 use crate::{Manager, ManagerHandle, others::Others};
 
@@ -110,10 +109,6 @@ async fn ask(
     request: GetEpochRequest,
 ) -> Option<Option<GetEpochReply>> {
     let channel = timeout(LAST_CHANCE, connect_at(addr, node, credentials)).await.ok()?.ok()?;
-    match timeout(ANSWER_TIMEOUT, DispatcherClient::new(channel).get_epoch(request)).await.ok()? {
-        Ok(reply) => Some(Some(reply.into_inner())),
-        // The host runs an older version, which has no epochs.
-        Err(status) if status.code() == Code::Unimplemented => Some(Some(GetEpochReply::default())),
-        Err(_) => Some(None),
-    }
+    let reply = timeout(ANSWER_TIMEOUT, DispatcherClient::new(channel).get_epoch(request)).await.ok()?;
+    Some(reply.ok().map(tonic::Response::into_inner))
 }

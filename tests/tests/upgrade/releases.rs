@@ -11,20 +11,11 @@ use serde_json::Value;
 use shoal_tests::{
     Shape, built, in_lab_without_cluster,
     release::{
+        LAST_RELEASE,
         cluster::{self, User},
         surface,
     },
 };
-
-/// Messages between hosts that ba15643 has changed. So managers refuse the hosts of 65deef2.
-const GIVEN_UP: &[&str] = &[
-    "field Assignment.endpoints ",
-    "field AssignmentDelta.endpoints",
-    "field EndpointAssignment.",
-    "field EndpointKey.",
-    "field HeartbeatRequest.converged_generation ",
-    "rpc Raft.AppendEntries(",
-];
 
 fn releases() -> anyhow::Result<Vec<PathBuf>> {
     let all = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata/releases"))?;
@@ -33,14 +24,10 @@ fn releases() -> anyhow::Result<Vec<PathBuf>> {
     Ok(all)
 }
 
-fn has_all_of(file: &str, now: &BTreeSet<String>) -> anyhow::Result<()> {
-    for release in releases()? {
-        let promised = fs::read_to_string(release.join(file))?;
-        let is_given_up =
-            |line: &str| release.ends_with("65deef2") && GIVEN_UP.iter().any(|gone| line.starts_with(gone));
-        let lost: Vec<&str> = promised.lines().filter(|line| !now.contains(*line) && !is_given_up(line)).collect();
-        ensure!(promised.lines().count() > 100 && lost.is_empty(), "{} has {lost:#?}", release.display());
-    }
+fn has_all_of(release: &Path, file: &str, now: &BTreeSet<String>) -> anyhow::Result<()> {
+    let promised = fs::read_to_string(release.join(file))?;
+    let lost: Vec<&str> = promised.lines().filter(|line| !now.contains(*line)).collect();
+    ensure!(promised.lines().count() > 100 && lost.is_empty(), "{} has {lost:#?}", release.display());
     Ok(())
 }
 
@@ -58,14 +45,17 @@ fn no_release_has_the_version_of_this_workspace() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Hosts of earlier releases never meet this build, and the last release had all that their users could call.
 #[test]
-fn no_rpc_or_field_of_a_release_is_gone_or_has_changed() -> anyhow::Result<()> {
-    has_all_of("api.txt", &surface::api(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto"))?)
+fn no_rpc_or_field_of_the_last_release_is_gone_or_has_changed() -> anyhow::Result<()> {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    has_all_of(&tests.join("testdata/releases").join(LAST_RELEASE), "api.txt", &surface::api(&tests.join("../proto"))?)
 }
 
 #[test]
 fn no_command_or_flag_of_a_release_is_gone_or_has_changed() -> anyhow::Result<()> {
-    has_all_of("commands.txt", &surface::commands(&built()?)?)
+    let now = surface::commands(&built()?)?;
+    releases()?.iter().try_for_each(|release| has_all_of(release, "commands.txt", &now))
 }
 
 #[test]

@@ -48,13 +48,13 @@ pub enum Until {
 }
 
 impl Until {
-    /// The goal's name on the wire, and the closest goal that managers below feature level 5 understand.
-    fn words(self) -> [&'static str; 2] {
+    /// The goal's name on the wire.
+    fn word(self) -> &'static str {
         match self {
-            Self::Started => ["started", "running"],
-            Self::Exited => ["exited", "ended"],
-            Self::Ended => ["ended", "ended"],
-            Self::Removed => ["removed", "gone"],
+            Self::Started => "started",
+            Self::Exited => "exited",
+            Self::Ended => "ended",
+            Self::Removed => "removed",
         }
     }
 }
@@ -63,13 +63,8 @@ impl Until {
 /// no longer remember it.
 pub async fn until(client: &Client, start: Start, goal: Until) -> Result<Option<pb::Container>, Status> {
     let (id, start) = (start.container.0, start.number);
-    let request = |until: &str| pb::AwaitContainerRequest { id, start, until: until.into(), limit_ms: 0 };
-    let [word, older] = goal.words();
-    let reply = match client.hosts().await_container(request(word)).await {
-        Err(status) if status.code() == Code::InvalidArgument => client.hosts().await_container(request(older)).await,
-        reply => reply,
-    };
-    Ok(reply?.into_inner().container)
+    let request = pb::AwaitContainerRequest { id, start, until: goal.word().into(), limit_ms: 0 };
+    Ok(client.hosts().await_container(request).await?.into_inner().container)
 }
 
 /// Like [`until`], but asks again while no manager answers.

@@ -204,15 +204,10 @@ impl<'a> Probe<'a> {
 
     fn taken(&self, ingress: &End, service: u64, to: &Backend) -> Option<String> {
         let port = self.route.port;
-        let has_port = |it: &pb::Symptom| match it.port {
-            // Hosts before 0.4 name it only in the message.
-            0 => it.message.starts_with(&format!("port {port} ")),
-            reported => reported == u32::from(port),
-        };
         let mut conditions =
             self.evidence.report(ingress.node)?.symptoms.iter().filter(|it| it.code == Code::PortTaken.as_str());
         let is_its = |it: &&pb::Symptom| {
-            has_port(it) && it.service == service && (service != 0 || it.workload == to.end.workload())
+            it.port == u32::from(port) && it.service == service && (service != 0 || it.workload == to.end.workload())
         };
         conditions.find(is_its).map(|it| it.message.clone())
     }

@@ -14,7 +14,6 @@ use shoal_proto::{
 use shoal_state::{Node, State};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::timeout;
-use tonic::{Code, Response};
 
 use super::silent::SilentHosts;
 use crate::{Manager, ManagerHandle, membership::identify, others::Others};
@@ -62,11 +61,7 @@ pub(super) async fn take(
     let may_answer = |other: &&Node| !is_confirmed || other.liveness != Liveness::Down;
     let asked = state.managers().filter(|other| other.id != manager.node).filter(may_answer);
     let call = |to: DispatcherClient<_>| async move {
-        match to.max_decoding_message_size(MAX_MESSAGE_BYTES).list_checkups(pb::ListCheckupsRequest {}).await {
-            // That manager runs an earlier version, which has no health reports.
-            Err(status) if status.code() == Code::Unimplemented => Ok(Response::new(Default::default())),
-            answer => answer,
-        }
+        to.max_decoding_message_size(MAX_MESSAGE_BYTES).list_checkups(pb::ListCheckupsRequest {}).await
     };
     let asked =
         asked.map(|other| async move { (other.id, others.call(manager, other.id, MANAGER_TIMEOUT, call).await) });

@@ -14,7 +14,7 @@ use super::snapshot::newest;
 use crate::{
     Manager,
     api::{caller::Caller, find},
-    probes::{Probes, answer, connect, reason, within},
+    probes::{Probes, answer, connect, within},
     refusal::Refusal,
 };
 
@@ -125,7 +125,7 @@ impl PacketCapture {
         let (end, ended) = oneshot::channel();
         let requests = stream::iter([request]).chain(stream::pending()).take_until(ended);
         let mut replies = answer(host.witness(requests)).await?;
-        replies.message().await.map_err(|status| reason(&status))?;
+        replies.message().await.map_err(|status| status.message().to_owned())?;
         Ok(Self { end, replies })
     }
 
@@ -134,7 +134,7 @@ impl PacketCapture {
         self.replies
             .message()
             .await
-            .map_err(|status| reason(&status))?
+            .map_err(|status| status.message().to_owned())?
             .ok_or_else(|| "it has sent no report".to_owned())
     }
 }
