@@ -55,7 +55,7 @@ fn with_names(command: Command) -> Command {
     })
 }
 
-/// Completes the name of an image or container, and not the words of the command that follows it.
+/// Completes the name of an image, and not the words of the command that follows it.
 struct BeforeCommand {
     kind: &'static str,
 }

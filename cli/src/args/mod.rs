@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn every_word_after_the_image_or_the_container_belongs_to_the_program() {
+    fn every_word_after_the_image_belongs_to_the_program() {
         use container::Container;
         let command = |line: &str| {
             let matches = with_negatives(Cli::command()).try_get_matches_from(line.split(' ')).expect(line);
@@ -286,16 +286,13 @@ mod tests {
             assert_eq!(cli.to.host, None, "{line}");
             let parts = |it: &shoal_flags::args::Program| (it.image().to_owned(), it.command().join(" "));
             match cli.command {
-                Command::Run(a) | Command::Container(Container::Run(a)) => Some(parts(&a.create.program)),
-                Command::Create(a) | Command::Container(Container::Create(a)) => Some(parts(&a.program)),
-                Command::Service(service::Service::Create(a)) => Some(parts(&a.program)),
-                Command::Exec(a) | Command::Container(Container::Exec(a)) => {
-                    a.split().ok().map(|it| (it.container, it.command.join(" ")))
-                }
+                Command::Run(a) | Command::Container(Container::Run(a)) => parts(&a.create.program),
+                Command::Create(a) | Command::Container(Container::Create(a)) => parts(&a.program),
+                Command::Service(service::Service::Create(a)) => parts(&a.program),
                 other => panic!("{other:?}"),
             }
         };
-        for verb in ["run", "create", "container run", "container create", "service create", "exec", "container exec"] {
+        for verb in ["run", "create", "container run", "container create", "service create"] {
             for (after, expected) in [
                 ("-e production", "-e production"),
                 ("-i in.mp4 out.mp4", "-i in.mp4 out.mp4"),
@@ -308,11 +305,10 @@ mod tests {
                 ("ls -- x", "ls -- x"),
             ] {
                 let line = format!("shoal {verb} -e A=1 web {after}");
-                assert_eq!(command(&line), Some(("web".to_owned(), expected.to_owned())), "{line}");
+                assert_eq!(command(&line), ("web".to_owned(), expected.to_owned()), "{line}");
             }
         }
-        assert_eq!(command("shoal run web --"), Some(("web".to_owned(), String::new())));
-        assert_eq!(command("shoal exec web --"), None);
+        assert_eq!(command("shoal run web --"), ("web".to_owned(), String::new()));
     }
 
     #[test]

@@ -140,9 +140,6 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Compose(a) => return stack::compose(daemon, a).await,
         Command::Stack(verb) => return stack::run(daemon, &verb).await,
         Command::Inspect(a) => container::inspect_any(daemon, &a).await,
-        Command::Exec(a) | Command::Container(Container::Exec(a)) => {
-            return of_service::run(daemon, &Container::Exec(a.split()?)).await;
-        }
         Command::Container(a) => return of_service::run(daemon, &a).await,
         Command::Run(a) => return of_service::run(daemon, &Container::Run(a)).await,
         Command::Create(a) => return of_service::run(daemon, &Container::Create(a)).await,
@@ -152,6 +149,7 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Restart(a) => return of_service::run(daemon, &Container::Restart(a)).await,
         Command::Kill(a) => return of_service::run(daemon, &Container::Kill(a)).await,
         Command::Rm(a) => return of_service::run(daemon, &Container::Rm(a)).await,
+        Command::Exec(a) => return of_service::run(daemon, &Container::Exec(a)).await,
         Command::Attach(a) => return of_service::run(daemon, &Container::Attach(a)).await,
         Command::Logs(a) => return of_service::run(daemon, &Container::Logs(a)).await,
         Command::Wait(a) => return of_service::run(daemon, &Container::Wait(a)).await,

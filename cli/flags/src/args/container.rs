@@ -7,9 +7,8 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Format, Inspection, Program, Rows, Tail, program};
+use super::{Format, Inspection, Program, Rows, Tail};
 use crate::{
-    Usage,
     health::Health,
     tuning::Tuning,
     units::{KeyValue, Since, Words, bytes, cpus, ip, ip4, ip6, key_value, pids, seconds, since, words},
@@ -383,22 +382,10 @@ pub struct Exec {
     pub all: bool,
     #[command(flatten)]
     pub on: On,
-    // clap puts the container into `command`, for the reason in `program.rs`. `split` moves it here.
-    #[arg(skip)]
+    /// Container or task; a service stands for any of its tasks
     pub container: String,
-    /// The container or task (a service stands for any of its tasks); all words after it are the command
-    #[arg(id = "container", required = true, num_args = 2.., trailing_var_arg = true, value_names = ["CONTAINER", "COMMAND"])]
+    #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
     pub command: Vec<String>,
-}
-
-impl Exec {
-    /// Separates the container from the command, in the arguments that clap has parsed.
-    pub fn split(self) -> Result<Self, Usage> {
-        match program::split(&self.command) {
-            (container, []) => Err(Usage::new(format!("no command specified: give one, as in {container} COMMAND"))),
-            (container, command) => Ok(Self { container: container.to_owned(), command: command.to_vec(), ..self }),
-        }
-    }
 }
 
 #[derive(Debug, Args)]

@@ -1,4 +1,4 @@
-//! The end of a command line that starts a program. As in Docker, every word after the image or the container belongs
+//! The end of a command line that starts a program. As in Docker, every word after the image belongs
 //! to the program, also one that looks like a flag of Shoal.
 //!
 //! clap matches flags until its last positional argument has a value. So the image and the command are one argument.
@@ -22,10 +22,10 @@ impl Program {
     }
 }
 
-/// The first word, and the command that follows it. A `--` between them is dropped.
-pub(super) fn split(words: &[String]) -> (&str, &[String]) {
-    match words.split_first().expect("clap requires the first word") {
-        (first, [escape, command @ ..]) if escape == "--" => (first, command),
-        (first, command) => (first, command),
+/// The image, and the command that follows it. A `--` between them is dropped.
+fn split(words: &[String]) -> (&str, &[String]) {
+    match words.split_first().expect("clap requires the image") {
+        (image, [escape, command @ ..]) if escape == "--" => (image, command),
+        (image, command) => (image, command),
     }
 }

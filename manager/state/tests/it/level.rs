@@ -1,6 +1,10 @@
 //! Managers of two versions, and managers whose states differ.
 
-use shoal_common::{Level, LogIndex, NodeId, Timestamp, node::{NodeDescription, Role}, task::TaskState};
+use shoal_common::{
+    Level, LogIndex, NodeId, Timestamp,
+    node::{NodeDescription, Role},
+    task::TaskState,
+};
 use shoal_state::{Checkpoint, Command, Proposal, Rejection, Reply, State, Verdict, checkpoint::EVERY, digest};
 
 use crate::world::{World, description, init, register, service};

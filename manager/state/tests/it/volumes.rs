@@ -42,4 +42,3 @@ fn volumes_are_known_until_their_host_has_none_leaves_or_is_removed() {
     w.apply(report(3, &["data"])).unwrap();
     assert_eq!((hosts(&w), violations(&w.state)), (vec![], vec![]));
 }
-
