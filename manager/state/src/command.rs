@@ -95,7 +95,7 @@ impl RequestId {
     pub const REMEMBERED: usize = 4096;
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, strum_macros::IntoStaticStr)]
 #[serde(deny_unknown_fields)]
 pub enum Command {
     /// The first entry of a cluster's life: its settings and its first manager, which becomes `node-1`.
@@ -189,6 +189,7 @@ pub enum Command {
     },
     /// A host has observed connections that need these rules. Skipped unless the network's policy is `learn`.
     #[serde(rename = "LearnTalks")]
+    #[strum(serialize = "LearnTalks")]
     LearnFlows {
         network: NetworkId,
         #[serde(rename = "talks")]
@@ -395,6 +396,7 @@ pub enum Command {
     },
     /// Reports on preparations, from many agents at a time. Those on preparations that have ended are skipped.
     #[serde(rename = "ReportPulls")]
+    #[strum(serialize = "ReportPulls")]
     ReportPreparations {
         reports: Vec<PreparationReport>,
     },
