@@ -1,10 +1,11 @@
 //! Clients that attach to a container before it runs, so that they miss none of its output.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::WorkloadId;
 use shoal_runtime::{Session, Size};
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 use tokio::sync::oneshot;
 
@@ -41,7 +42,7 @@ impl AttachWaiters {
 
     /// Counts a client as attached to the container until the result is dropped.
     pub(crate) fn enter(&self, container: WorkloadId) -> Arc<()> {
-        let mut sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sessions = self.sessions.lock();
         sessions.retain(|_, it| it.strong_count() > 0);
         let held = sessions.get(&container).and_then(Weak::upgrade).unwrap_or_default();
         sessions.insert(container, Arc::downgrade(&held));
@@ -49,7 +50,7 @@ impl AttachWaiters {
     }
 
     pub(crate) fn has_client(&self, container: WorkloadId) -> bool {
-        let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner);
+        let sessions = self.sessions.lock();
         sessions.get(&container).is_some_and(|it| it.strong_count() > 0)
     }
 
@@ -58,7 +59,7 @@ impl AttachWaiters {
     }
 
     fn waiters(&self) -> MutexGuard<'_, Waiters> {
-        let mut waiters = self.waiters.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut waiters = self.waiters.lock();
         waiters.retain(|_, all| all.iter().any(|waiter| !waiter.session.is_closed()));
         waiters
     }

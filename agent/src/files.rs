@@ -5,6 +5,7 @@
 
 mod content;
 
+use parking_lot::{Mutex, MutexGuard};
 use rustix::{
     fs::statfs,
     mount::{MountFlags, UnmountFlags, mount, unmount},
@@ -21,7 +22,7 @@ use std::{
     fs, io,
     os::unix::fs::{DirBuilderExt as _, PermissionsExt as _, chown},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -70,7 +71,7 @@ impl Files {
     }
 
     fn held(&self) -> MutexGuard<'_, BTreeMap<WorkloadId, Versions>> {
-        self.held.lock().unwrap_or_else(PoisonError::into_inner)
+        self.held.lock()
     }
 
     /// Fetches the files of a container that is about to start, and returns their mounts. Waits for a manager while the

@@ -1,9 +1,9 @@
 //! Compares the kernel with the assignment of one network, when a user asks for it. The reconciler does it between two
 //! passes, so an operation that it is about to do does not count as a difference.
 
+use parking_lot::Mutex;
 use shoal_common::{Generation, NetworkId};
 use shoal_proto::pb;
-use std::sync::{Mutex, PoisonError};
 use tokio::sync::{mpsc, oneshot};
 
 /// The most checks that queue for the reconciler. Further callers wait.
@@ -35,7 +35,7 @@ pub(crate) struct Checks(Mutex<Option<mpsc::Sender<Check>>>);
 impl Checks {
     pub(crate) fn open(&self) -> mpsc::Receiver<Check> {
         let (tx, rx) = mpsc::channel(WAITING);
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(tx);
+        *self.0.lock() = Some(tx);
         rx
     }
 
@@ -49,7 +49,7 @@ impl Checks {
     }
 
     async fn check(&self, network: NetworkId, with_firewall: bool) -> Option<Result<Checked, String>> {
-        let to = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        let to = self.0.lock().clone()?;
         let (answer, answered) = oneshot::channel();
         to.send(Check { network, with_firewall, answer }).await.ok()?;
         answered.await.ok()

@@ -1,13 +1,13 @@
 //! Gets the images of tasks and of preparations. Only a pull takes a turn, and all who need one image share it.
 
+use parking_lot::Mutex;
 use shoal_common::assignment::TaskAssignment;
 use shoal_image::{Error, Images};
-use shoal_rt::mutex::lock;
 use shoal_runtime::Reference;
 use std::{
     collections::BTreeMap,
     pin::pin,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{
@@ -81,7 +81,7 @@ impl Pulls {
 
     fn turn(&self, image: &str) -> Arc<Turn> {
         let name = image.parse::<Reference>().map_or_else(|_| image.to_owned(), |name| name.canonical());
-        let mut turns = lock(&self.turns);
+        let mut turns = self.turns.lock();
         turns.retain(|_, turn| turn.strong_count() > 0);
         let turn = turns.get(&name).and_then(Weak::upgrade).unwrap_or_default();
         turns.insert(name, Arc::downgrade(&turn));

@@ -1,12 +1,10 @@
 //! The logins and settings of registries. A host asks a manager before each pull, and keeps them in memory only.
 
+use parking_lot::Mutex;
 use shoal_common::registry::RegistrySettings;
 use shoal_image::{Access, Credentials, Registries};
 use shoal_proto::pb;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeMap, sync::Arc};
 use tokio::{sync::watch, time::timeout};
 
 use crate::files::{ANSWER_TIMEOUT, ManagerClient};
@@ -39,7 +37,7 @@ async fn ask(mut manager: watch::Receiver<ManagerClient>, registry: &str) -> Opt
 
 /// Caches a manager's answer and returns it. Without an answer, returns the cached one.
 fn newest(known: &Known, registry: &str, answer: Option<pb::GetLoginReply>) -> pb::GetLoginReply {
-    let mut known = known.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut known = known.lock();
     match answer {
         Some(reply) if reply == pb::GetLoginReply::default() => drop(known.remove(registry)),
         Some(reply) => drop(known.insert(registry.to_owned(), reply)),

@@ -1,14 +1,13 @@
 //! What this host has found in the snapshots that it has taken. Only its health reports carry that, so a restart of the daemon
 //! forgets it until the next snapshot.
 
+use parking_lot::Mutex;
 use shoal_common::{Timestamp, path_volume, upload::SENT_ENTRY};
 use shoal_image::usage;
-use shoal_rt::mutex;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::Path,
-    sync::Mutex,
 };
 use tokio::sync::watch;
 
@@ -64,7 +63,7 @@ pub(crate) struct SnapshotContents {
 
 impl SnapshotContents {
     pub(crate) fn record(&self, slot: &str, time: Timestamp, contents: Contents) {
-        let (mut empty, mut filled_bytes) = (mutex::lock(&self.empty), mutex::lock(&self.filled_bytes));
+        let (mut empty, mut filled_bytes) = (self.empty.lock(), self.filled_bytes.lock());
         empty.remove(slot);
         filled_bytes.remove(slot);
         if !contents.has_files {
@@ -78,12 +77,12 @@ impl SnapshotContents {
     }
 
     pub(crate) fn empty(&self) -> BTreeMap<String, u64> {
-        mutex::lock(&self.empty).clone()
+        self.empty.lock().clone()
     }
 
     /// Other slots are forgotten.
     pub(crate) fn filled_bytes(&self, slots: &BTreeSet<String>) -> BTreeMap<String, u64> {
-        let mut all = mutex::lock(&self.filled_bytes);
+        let mut all = self.filled_bytes.lock();
         all.retain(|slot, _| slots.contains(slot));
         all.clone()
     }

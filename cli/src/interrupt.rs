@@ -3,16 +3,16 @@
 //! tokio never removes its handler of a signal. So a command would ignore Ctrl-C and SIGTERM in every step after the first
 //! that has listened for them. Here a signal has its default action again while nothing listens.
 
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     io,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
 };
 
-use shoal_rt::mutex::lock;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::{Exit, Failure};
@@ -37,7 +37,7 @@ pub(crate) struct Listener {
 impl Listener {
     pub(crate) fn of(kind: SignalKind) -> io::Result<Self> {
         let (signal, number) = (signal(kind)?, kind.as_raw_value());
-        let mut handlers = lock(&HANDLERS);
+        let mut handlers = HANDLERS.lock();
         let handler = match handlers.entry(number) {
             Entry::Occupied(known) => known.into_mut(),
             Entry::Vacant(new) => {
@@ -59,7 +59,7 @@ impl Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        if let Some(handler) = lock(&HANDLERS).get_mut(&self.number).filter(|_| !self.has_received) {
+        if let Some(handler) = HANDLERS.lock().get_mut(&self.number).filter(|_| !self.has_received) {
             handler.listeners -= 1;
             handler.has_default_action.store(handler.listeners == 0, Ordering::SeqCst);
         }

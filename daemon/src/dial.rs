@@ -5,12 +5,12 @@ use futures::{
     future::{BoxFuture, Shared, WeakShared},
     stream::FuturesUnordered,
 };
+use parking_lot::Mutex;
 use shoal_common::{Invalid, NodeId};
-use shoal_rt::{Credentials, Expect, connect::root_cause, mutex::lock};
+use shoal_rt::{Credentials, Expect, connect::root_cause};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, SocketAddr},
-    sync::Mutex,
     time::Duration,
 };
 use tonic::{Status, transport::Channel};
@@ -42,11 +42,11 @@ impl SharedDial {
     }
 
     fn under_way(&self) -> Option<Shared<Attempt>> {
-        unfinished(&lock(&self.0))
+        unfinished(&self.0.lock())
     }
 
     fn under_way_or(&self, own: Attempt) -> Shared<Attempt> {
-        let mut last = lock(&self.0);
+        let mut last = self.0.lock();
         let attempt = unfinished(&last).unwrap_or_else(|| own.shared());
         *last = attempt.downgrade();
         attempt

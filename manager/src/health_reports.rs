@@ -1,13 +1,10 @@
 //! The latest health reports of the hosts that this manager serves. They change too often for the log, and no decision needs them.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{NodeId, text};
 use shoal_proto::pb;
 use shoal_rt::clock;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// An older report is ignored. Hosts repeat theirs with the first heartbeat after 10 s, and heartbeats are rarer in a
@@ -67,6 +64,6 @@ impl HealthReports {
     }
 
     fn all(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, pb::HeardCheckup)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

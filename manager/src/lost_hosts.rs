@@ -1,13 +1,9 @@
 //! The hosts that joined in a history which the managers have lost. The log has no node for them, and a host that is none must
 //! not write to it, so each manager remembers who has called it.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::NodeId;
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// A host without a session calls each of its managers more often than this.
@@ -19,7 +15,7 @@ pub struct LostHosts(Arc<Mutex<BTreeMap<NodeId, (IpAddr, Instant)>>>);
 
 impl LostHosts {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, (IpAddr, Instant)>> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.0.lock();
         all.retain(|_, (_, at)| at.elapsed() < LIFE);
         all
     }

@@ -1,10 +1,8 @@
 //! Lets at most one of the remaining managers continue a cluster alone. Each asks all others that answer for their promise.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{Epoch, NodeId};
-use std::{
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// A promise outlasts the time in which its holder restarts, and answers nobody. Afterwards its new epoch refuses the others.
@@ -58,7 +56,7 @@ impl Succession {
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<Promise>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,5 +1,6 @@
 //! A lab on this machine for one test: hosts with their own daemons, which already form a cluster.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     env,
     ffi::{OsStr, OsString},
@@ -7,10 +8,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     process::{self, Command, Stdio},
-    sync::{
-        Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU32, Ordering},
-    },
+    sync::atomic::{AtomicU32, Ordering},
     thread,
     time::Duration,
 };
@@ -84,7 +82,7 @@ impl Lab {
 
     fn start(shoal: PathBuf, shape: Shape, nobody: Option<Nobody>, flags: &[&str]) -> anyhow::Result<Self> {
         static LABS: AtomicU32 = AtomicU32::new(1);
-        let only = ONE_AT_A_TIME.lock().unwrap_or_else(PoisonError::into_inner);
+        let only = ONE_AT_A_TIME.lock();
         if nobody.is_none() {
             sweep(&shoal);
         }

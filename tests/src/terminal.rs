@@ -1,12 +1,13 @@
 //! A pseudo-terminal with a program on it: the test types, reads the screen and checks the terminal's settings.
 
+use parking_lot::Mutex;
 use std::{
     ffi::OsString,
     fs::File,
     io::{Read as _, Write as _},
     os::fd::OwnedFd,
     process::{Child, Command, ExitStatus},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     thread::{self, JoinHandle},
     time::Duration,
 };
@@ -77,7 +78,7 @@ impl Terminal {
             let mut piece = [0; 4096];
             // Reading fails once nobody has the terminal open.
             while let Ok(length @ 1..) = reader.read(&mut piece) {
-                screen.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&piece[..length]);
+                screen.lock().extend_from_slice(&piece[..length]);
             }
         });
         Ok(Self { master: File::from(master), slave: Some(slave), child, reader, shown, seen: 0, at_first })
@@ -90,7 +91,7 @@ impl Terminal {
     /// Waits until this text appears, after all text that earlier calls waited for.
     pub fn until(&mut self, text: &str) -> anyhow::Result<()> {
         let found = eventually(&format!("{text:?} is shown"), ANSWER_TIMEOUT, || {
-            let shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+            let shown = self.shown.lock();
             let new = &shown[self.seen..];
             let at = new.windows(text.len()).position(|part| part == text.as_bytes());
             at.map(|at| at + text.len()).with_context(|| format!("shown: {}", String::from_utf8_lossy(new)))
@@ -101,7 +102,7 @@ impl Terminal {
 
     /// Everything that the program has shown.
     pub fn shown(&self) -> String {
-        String::from_utf8_lossy(&self.shown.lock().unwrap_or_else(PoisonError::into_inner)).into_owned()
+        String::from_utf8_lossy(&self.shown.lock()).into_owned()
     }
 
     /// Types a shell command, and waits for this answer.

@@ -1,9 +1,10 @@
 //! Limits how much of the host's resolver one container may use: queries in flight to upstream servers, and answers per
 //! second while others ask too. A container above its limit waits or is refused; the others are not affected.
 
+use parking_lot::Mutex;
 use std::{
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
@@ -93,10 +94,10 @@ impl Share {
     /// Accounts for `answers`. If the container was too fast, returns the time until which it must wait. Answers cost
     /// nothing while no other container asks.
     pub(crate) fn answered(&self, answers: u32, now: Instant) -> Option<Instant> {
-        if answers == 0 || !self.pool.recent.lock().unwrap_or_else(PoisonError::into_inner).note(self.number, now) {
+        if answers == 0 || !self.pool.recent.lock().note(self.number, now) {
             return None;
         }
-        self.pace.lock().unwrap_or_else(PoisonError::into_inner).spend(answers, now)
+        self.pace.lock().spend(answers, now)
     }
 }
 

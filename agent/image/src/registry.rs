@@ -5,7 +5,6 @@ mod layers;
 mod upload;
 
 use shoal_common::{Platform, Reference};
-use shoal_rt::mutex::lock;
 use std::{sync::Arc, time::Duration};
 
 use crate::{
@@ -37,12 +36,12 @@ pub struct Pinned {
 impl Images {
     /// From now on, pulls use these logins and settings.
     pub fn use_registries(&self, registries: Registries) {
-        *lock(&self.pulls().registries) = registries;
+        *self.pulls().registries.lock() = registries;
     }
 
     /// From now on, pulls ask the managers first.
     pub fn use_uploads(&self, uploads: Uploads) {
-        *lock(&self.pulls().uploads) = uploads;
+        *self.pulls().uploads.lock() = uploads;
     }
 
     /// Returns the image. Pulls it only if it is not on this host.

@@ -22,12 +22,13 @@ pub use inventory::StoredImage;
 pub use removal::Swept;
 pub use summary::ImageSummary;
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::BTreeMap,
     fs,
     io::{self, Read},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::{Duration, UNIX_EPOCH},
 };
 
@@ -47,7 +48,7 @@ use pins::{Addition, Pins};
 use provenance::{Provenance, Source};
 use pulls::Pulls;
 use shoal_common::Reference;
-use shoal_rt::{durable, json, mutex::lock};
+use shoal_rt::{durable, json};
 use tags::{ImageId, Tags, set_aside};
 
 /// A complete image on this host.
@@ -86,7 +87,7 @@ pub(crate) struct Incoming(Images, Addition);
 
 impl Drop for Incoming {
     fn drop(&mut self) {
-        lock(&self.0.0.writing).end(self.1);
+        self.0.0.writing.lock().end(self.1);
     }
 }
 
@@ -186,7 +187,7 @@ impl Images {
             return Err(shoal_common::Invalid::new("tag", name, "a name without a digest").into());
         }
         blocking("tag an image", move || {
-            let _writing = lock(&this.0.writing);
+            let _writing = this.0.writing.lock();
             let mut tags = this.tags();
             let mut next = tags.clone();
             let id = tags.resolve(&image).cloned().ok_or(Error::NoSuchImage(image))?;
@@ -210,7 +211,7 @@ impl Images {
     /// Begins the addition of an image, and protects its layers from removal. The caller must hold the result from before the
     /// first lookup of a layer until the image has its name.
     pub(crate) fn incoming(&self) -> Incoming {
-        Incoming(self.clone(), lock(&self.0.writing).begin())
+        Incoming(self.clone(), self.0.writing.lock().begin())
     }
 
     pub fn has(&self, id: &str) -> bool {
@@ -230,7 +231,7 @@ impl Images {
     /// Whether the store has a layer. This pins the layer for all [`Incoming`] images.
     pub(crate) fn has_layer(&self, diff_id: &str) -> bool {
         let Some(name) = layer_name(diff_id) else { return false };
-        lock(&self.0.writing).pin(&name);
+        self.0.writing.lock().pin(&name);
         self.layers_dir().join(name).is_dir()
     }
 
@@ -254,7 +255,7 @@ impl Images {
         let name =
             layer_name(&diff_id).ok_or_else(|| Error::NotAnImage(format!("{diff_id} is not a sha256 digest")))?;
         let place = self.layers_dir().join(&name);
-        let mut pins = lock(&self.0.writing);
+        let mut pins = self.0.writing.lock();
         pins.pin(&name);
         match fs::rename(&root, &place) {
             // Another task has just added the same layer.
@@ -276,7 +277,7 @@ impl Images {
 
     fn add(&self, names: &[Reference], config: &[u8], source: Source) -> Result<Image, Error> {
         let id = ImageId::of(config);
-        let _writing = lock(&self.0.writing);
+        let _writing = self.0.writing.lock();
         let parsed = serde_json::from_slice(config)
             .map_err(|e| Error::NotAnImage(format!("its configuration is damaged: {e}")))?;
         let image = whole(id.as_str().to_owned(), parsed)?;
@@ -303,12 +304,12 @@ impl Images {
     }
 
     pub(super) fn layer_size(&self, layer: &str) -> u64 {
-        if let Some(bytes) = lock(&self.0.layer_bytes).get(layer) {
+        if let Some(bytes) = self.0.layer_bytes.lock().get(layer) {
             return *bytes;
         }
         let dir = self.layers_dir().join(layer);
         let bytes = usage::content_bytes(&dir);
-        let mut known = lock(&self.0.layer_bytes);
+        let mut known = self.0.layer_bytes.lock();
         // Do not cache the size of a layer that was removed meanwhile: only a part of it was measured.
         if dir.is_dir() {
             known.insert(layer.to_owned(), bytes);
@@ -334,7 +335,7 @@ impl Images {
     }
 
     pub(super) fn tags(&self) -> MutexGuard<'_, Tags> {
-        lock(&self.0.tags)
+        self.0.tags.lock()
     }
 }
 

@@ -12,7 +12,6 @@ use std::{
     io::{self, Write},
     os::unix::fs::FileExt,
     process::{Command, Output, Stdio},
-    sync::PoisonError,
 };
 
 use crate::{
@@ -62,7 +61,7 @@ pub(crate) fn foreign(ns: &Namespace) -> Result<Vec<Ruleset>, Refusal> {
 /// Reads the `filter` tables of legacy `iptables`. A table is `None` if its program is missing. Only existing tables
 /// are read, because the program would create a missing one.
 fn legacy(ns: &Namespace) -> Vec<(Firewall, Option<Ruleset>)> {
-    let mut lists = ns.firewalls.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut lists = ns.firewalls.lock();
     for (firewall, name) in [(Firewall::LegacyV4, "ip_tables_names"), (Firewall::LegacyV6, "ip6_tables_names")] {
         // Either every namespace has the file or none: the kernel has loaded `ip_tables`, or not.
         if !lists.contains_key(&firewall) && fs::exists(format!("/proc/self/net/{name}")).unwrap_or(false) {

@@ -3,15 +3,12 @@
 //! A tracked connection becomes stale only if our nftables table loses its backend, or begins to translate its UDP
 //! port. So all connections are read once. After we change the table, only the affected ones are read again.
 
+use parking_lot::MutexGuard;
 use shoal_plan::{
     Backend, Flow, Ns, Shared,
     nft::{self, Chain, Protocol},
 };
-use std::{
-    collections::BTreeSet,
-    mem,
-    sync::{MutexGuard, PoisonError},
-};
+use std::{collections::BTreeSet, mem};
 
 use crate::{
     error::Error,
@@ -24,7 +21,7 @@ use crate::{
 };
 
 fn known(namespace: &Namespace) -> MutexGuard<'_, Option<FlowCache>> {
-    namespace.flows.lock().unwrap_or_else(PoisonError::into_inner)
+    namespace.flows.lock()
 }
 
 /// The conntrack flows that `matter` accepts, cached where possible. `digest` identifies our nftables table; empty if unknown.

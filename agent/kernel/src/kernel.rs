@@ -1,5 +1,6 @@
 //! The agent's interface to the kernel of this host.
 
+use parking_lot::Mutex;
 use shoal_common::NetworkId;
 use shoal_common::{Mtu, WorkloadId, assignment::GuestAssignment, guest::GuestSpec};
 use shoal_plan::{Backend, Flow, Ns, Op, World, announcements, capacity::Capacity, firewall::Ruleset, nft::Family};
@@ -8,7 +9,7 @@ use std::{
     io,
     net::IpAddr,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 use tokio::process::{Child, Command};
 
@@ -198,12 +199,12 @@ impl Kernel {
 
     /// Stores the result of [`Kernel::locate`], for this `Kernel` and all its clones.
     pub fn translate(&self, advertise: IpAddr, local: Option<IpAddr>) {
-        *self.translation.lock().unwrap_or_else(PoisonError::into_inner) = local.map(|local| (advertise, local));
+        *self.translation.lock() = local.map(|local| (advertise, local));
     }
 
     /// The local address that receives packets sent to `advertise`. The two differ only behind NAT.
     pub fn local_address(&self, advertise: IpAddr) -> IpAddr {
-        let translation = *self.translation.lock().unwrap_or_else(PoisonError::into_inner);
+        let translation = *self.translation.lock();
         translation.filter(|(from, _)| *from == advertise).map_or(advertise, |(_, local)| local)
     }
 

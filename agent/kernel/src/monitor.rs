@@ -9,6 +9,7 @@ use nix::{
     errno::Errno,
     sys::socket::{MsgFlags, recv},
 };
+use parking_lot::Mutex;
 use rtnetlink::{
     packet_route::address::CacheInfo,
     sys::{
@@ -17,13 +18,7 @@ use rtnetlink::{
     },
 };
 use shoal_plan::{Firewall, Ns};
-use std::{
-    collections::BTreeSet,
-    io,
-    net::IpAddr,
-    os::fd::AsRawFd,
-    sync::{Arc, Mutex, PoisonError},
-};
+use std::{collections::BTreeSet, io, net::IpAddr, os::fd::AsRawFd, sync::Arc};
 use tokio::{io::unix::AsyncFd, runtime, sync::Notify, task::AbortHandle};
 
 use crate::{
@@ -52,12 +47,12 @@ pub(crate) struct Dirty {
 
 impl Dirty {
     pub(crate) fn mark(&self, ns: Ns) {
-        self.namespaces.lock().unwrap_or_else(PoisonError::into_inner).insert(ns);
+        self.namespaces.lock().insert(ns);
         self.notify.notify_one();
     }
 
     fn take(&self) -> BTreeSet<Ns> {
-        std::mem::take(&mut self.namespaces.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut self.namespaces.lock())
     }
 }
 

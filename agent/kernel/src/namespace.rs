@@ -1,5 +1,6 @@
 //! One open network namespace: a handle on it, and sockets that belong to it.
 
+use parking_lot::{Mutex, MutexGuard};
 use rtnetlink::sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use shoal_plan::{Firewall, Flow, Ns};
 use std::{
@@ -7,7 +8,7 @@ use std::{
     fs, io,
     os::fd::{AsFd, BorrowedFd, OwnedFd},
     path::PathBuf,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 use tokio::runtime;
 
@@ -83,17 +84,17 @@ impl Namespace {
     /// The socket for links, addresses, routes and neighbours. It stays usable if another user panics: sequence numbers
     /// tell its unread answers from new ones.
     pub(crate) fn route(&self) -> MutexGuard<'_, Socket> {
-        self.route.lock().unwrap_or_else(PoisonError::into_inner)
+        self.route.lock()
     }
 
     /// The socket for nftables and conntrack.
     pub(crate) fn filter(&self) -> MutexGuard<'_, Socket> {
-        self.filter.lock().unwrap_or_else(PoisonError::into_inner)
+        self.filter.lock()
     }
 
     /// The packets that a policy has dropped since the last call.
     pub(crate) fn dropped(&self) -> Result<Vec<Vec<u8>>, Refusal> {
-        let mut socket = self.drops.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut socket = self.drops.lock();
         if socket.is_none() {
             *socket = Some(self.enter(drops::subscribe)??);
         }

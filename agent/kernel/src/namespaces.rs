@@ -1,12 +1,13 @@
 //! The network namespaces of this host: where their files are, and which ones are open.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{LinkName, MacAddr, WorkloadId};
 use shoal_plan::Ns;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 use tokio::runtime;
 
@@ -89,7 +90,7 @@ impl Namespaces {
         }
         let failed = |source| Error::Open { ns, source };
         let path = self.path(ns);
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         let identity = netns::identity(&path).map_err(failed)?.filter(|found| self.is_it(ns, found));
         if let Some(namespace) = open.get(&ns)
             && namespace.identity == identity
@@ -111,11 +112,11 @@ impl Namespaces {
 
     /// The namespace, if it is open. This never opens one again that is being deleted.
     pub(crate) fn opened(&self, ns: Ns) -> Option<Arc<Namespace>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).get(&ns).cloned()
+        self.open.lock().get(&ns).cloned()
     }
 
     pub(crate) fn adopted(&self) -> MutexGuard<'_, BTreeMap<WorkloadId, Adopted>> {
-        self.adopted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.adopted.lock()
     }
 
     /// Whether `found` is the namespace that `ns` stands for. A guest's path may have been reused for another namespace.
@@ -154,7 +155,7 @@ impl Namespaces {
 
     /// Deletes a namespace and closes our handle on it.
     pub(crate) fn delete(&self, ns: Ns) -> io::Result<()> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).remove(&ns);
+        self.open.lock().remove(&ns);
         match ns {
             Ns::Guest(guest) => drop(self.adopted().remove(&guest)),
             Ns::Host | Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) => netns::delete(&self.path(ns))?,

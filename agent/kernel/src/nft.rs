@@ -10,7 +10,7 @@ use shoal_plan::{
     Backend, Set, Shared, differences,
     nft::{Anchor, Chain, Family},
 };
-use std::{collections::BTreeMap, os::fd::OwnedFd, sync::PoisonError, time::Duration};
+use std::{collections::BTreeMap, os::fd::OwnedFd, time::Duration};
 
 use crate::{
     flows,
@@ -33,7 +33,7 @@ pub(crate) struct ObservedTable {
 
 /// Our tables in a namespace.
 pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Key, ObservedTable>, Refusal> {
-    let mut memory = ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut memory = ns.tables.lock();
     let mut socket = ns.filter();
     let generation = nftables::generation(&mut socket)?;
     let same = generation.is_some() && generation == memory.generation;
@@ -102,7 +102,7 @@ pub(crate) struct Change<'a> {
 /// whole the next time.
 pub(crate) fn change(ns: &Namespace, family: Family, change: &Change<'_>) -> Result<(), Refusal> {
     let key = (number(family), family.table().to_owned());
-    let memory = || ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
+    let memory = || ns.tables.lock();
     let Some(led) = memory().made.get(&key).filter(|made| made.digest == change.before).map(|made| made.leads.clone())
     else {
         return Err(Refusal {
@@ -160,7 +160,7 @@ fn apply(
     made: Option<(Key, Made)>,
     fingerprint_now: bool,
 ) -> Result<(), Refusal> {
-    let mut memory = ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut memory = ns.tables.lock();
     let mut socket = ns.filter();
     let before = nftables::generation(&mut socket).ok().flatten();
     socket.transaction(transaction)?;
@@ -188,7 +188,7 @@ fn apply(
 /// Runs one transaction on a table of which we keep no record. Records the new generation number, so that
 /// our own tables need not be read again.
 pub(crate) fn beside<T>(ns: &Namespace, run: impl FnOnce() -> T) -> T {
-    let mut memory = ns.tables.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut memory = ns.tables.lock();
     let generation = || nftables::generation(&mut ns.filter()).ok().flatten();
     let before = generation();
     let result = run();

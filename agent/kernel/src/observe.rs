@@ -13,7 +13,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
     os::fd::AsFd,
-    sync::{Arc, PoisonError},
+    sync::Arc,
 };
 
 use crate::{
@@ -307,7 +307,7 @@ impl Reading {
             .flat_map(|name| names::LINK_SYSCTLS.iter().map(move |(before, after)| format!("{before}{name}{after}")));
         let wanted: Vec<String> = names::sysctls(ns).iter().map(|path| (*path).to_owned()).chain(of_links).collect();
         let failed = |source| Error::Sysctl { ns, source };
-        let mut kept = self.namespace.sysctls.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.namespace.sysctls.lock();
         self.seen.sysctls = kept.read().map_err(failed)?.into();
         if !wanted.iter().all(|path| self.seen.sysctls.contains_key(path)) {
             let open = self.namespace.enter(|| sysctl::Open::find(&wanted)).and_then(|open| open).map_err(failed)?;

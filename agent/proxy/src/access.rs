@@ -3,8 +3,8 @@
 //! The lines go into two files in turn, so a process needs no right to create or rename one. A file is emptied when the
 //! other one is full. Requests never wait for the disk: lines are dropped instead, and counted.
 
+use parking_lot::{Condvar, Mutex};
 use serde::{Deserialize, Serialize};
-use shoal_rt::mutex::lock;
 use std::{
     borrow::Cow,
     fs::{self, File},
@@ -12,7 +12,7 @@ use std::{
     os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     sync::{
-        Arc, Condvar, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     thread,
@@ -95,7 +95,7 @@ impl AccessLog {
         let path = &line.path[..cut(line.path, PATH_MAX_BYTES)];
         let error = &line.error[..cut(line.error, ERROR_MAX_BYTES)];
         let line = Line { path, error, method: &line.method[..cut(line.method, METHOD_MAX_BYTES)], ..*line };
-        let mut lines = lock(&pending.lines);
+        let mut lines = pending.lines.lock();
         let is_first = lines.is_empty();
         if lines.len() >= PENDING_BYTES || serde_json::to_writer(&mut *lines, &line).is_err() {
             pending.dropped.fetch_add(1, Relaxed);
@@ -116,8 +116,10 @@ impl Pending {
     fn run(&self, files: &[File; 2]) {
         let (mut current, mut batch) = (newest(files), Vec::new());
         loop {
-            let lines = self.has_lines.wait_while(lock(&self.lines), |lines| lines.is_empty());
-            std::mem::swap(&mut *lines.unwrap_or_else(PoisonError::into_inner), &mut batch);
+            let mut lines = self.lines.lock();
+            self.has_lines.wait_while(&mut lines, |lines| lines.is_empty());
+            std::mem::swap(&mut *lines, &mut batch);
+            drop(lines);
             if append(files, &mut current, &batch).is_err() {
                 self.dropped.fetch_add(batch.iter().filter(|b| **b == b'\n').count() as u64, Relaxed);
             }

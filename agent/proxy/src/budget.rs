@@ -7,11 +7,11 @@
 
 mod clients;
 
-use shoal_rt::mutex::lock;
+use parking_lot::Mutex;
 use std::{
     net::IpAddr,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -120,7 +120,7 @@ impl Budget {
     }
 
     pub(crate) fn connections(&self) -> usize {
-        lock(&self.clients).len()
+        self.clients.lock().len()
     }
 
     pub(crate) fn used_bytes(&self) -> u64 {
@@ -144,12 +144,12 @@ impl Budget {
             evicted: CancellationToken::new(),
         });
         let charge = account.admit(CONNECTION_BYTES.max(self.socket_bytes))?;
-        lock(&self.clients).add(&account, self.per_client).then(|| Admission(charge))
+        self.clients.lock().add(&account, self.per_client).then(|| Admission(charge))
     }
 
     /// Closes connections that hold much more than this one does, until they have freed `bytes`.
     fn make_room(&self, own: &Account, bytes: u64) -> bool {
-        let (mut clients, now, mut freed) = (lock(&self.clients), now_ms(), 0);
+        let (mut clients, now, mut freed) = (self.clients.lock(), now_ms(), 0);
         self.lacked_ms.store(now, Relaxed);
         while freed < bytes {
             let Some(victim) = clients.victim_for(own, now) else { return false };
@@ -160,7 +160,7 @@ impl Budget {
 
     /// Closes connections until the others fit.
     fn shed(&self, own: &Account) {
-        let (mut clients, now) = (lock(&self.clients), now_ms());
+        let (mut clients, now) = (self.clients.lock(), now_ms());
         self.lacked_ms.store(now, Relaxed);
         while self.is_exceeded() && !own.evicted.is_cancelled() {
             clients.victim_above(own.bytes(), now).as_deref().unwrap_or(own).evict();
@@ -308,7 +308,7 @@ impl Drop for Account {
 
 impl Drop for Admission {
     fn drop(&mut self) {
-        lock(&self.0.account.budget.clients).remove(&self.0.account);
+        self.0.account.budget.clients.lock().remove(&self.0.account);
     }
 }
 

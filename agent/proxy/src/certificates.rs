@@ -1,5 +1,6 @@
 //! Chooses a certificate by the name in a client's handshake (SNI).
 
+use parking_lot::Mutex;
 use rustls::{
     ServerConfig,
     crypto::ring,
@@ -9,11 +10,10 @@ use rustls::{
 };
 use serde::{Deserialize, Serialize};
 use shoal_common::{file::Content, route::HostName};
-use shoal_rt::mutex::lock;
 use std::{
     collections::{BTreeMap, HashMap},
     error::Error,
-    sync::{Arc, Mutex},
+    sync::Arc,
 };
 use tokio::sync::watch;
 
@@ -44,7 +44,7 @@ impl Certificates {
     }
 
     pub(crate) fn has_any(&self) -> bool {
-        !lock(&self.named).is_empty()
+        !self.named.lock().is_empty()
     }
 
     pub(crate) fn replace(&self, all: &BTreeMap<HostName, KeyPair>) {
@@ -53,7 +53,7 @@ impl Certificates {
             Some((host.clone(), Arc::new(key.ok()?)))
         });
         let usable = usable.collect();
-        *lock(&self.named) = usable;
+        *self.named.lock() = usable;
     }
 
     pub(crate) fn server(self: Arc<Self>) -> Result<ServerConfig, rustls::Error> {
@@ -72,7 +72,7 @@ fn load(pair: &KeyPair) -> Result<CertifiedKey, Box<dyn Error + Send + Sync>> {
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let (named, name) = (lock(&self.named), hello.server_name().unwrap_or_default().trim_end_matches('.'));
+        let (named, name) = (self.named.lock(), hello.server_name().unwrap_or_default().trim_end_matches('.'));
         // A name keeps its certificate after its last route, when a wildcard may serve it.
         let wildcard = || named.get(HostName::wildcard_of(name)?.as_str());
         let own = if self.table.borrow().has_site(name) { named.get(name) } else { wildcard().or(named.get(name)) };

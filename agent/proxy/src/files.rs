@@ -1,15 +1,12 @@
 //! The password files and pages of routes.
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use shoal_common::{
     assignment::RouteFile,
     file::{Content, FileKind, FileName},
 };
-use shoal_rt::mutex::lock;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use crate::passwords::Users;
 
@@ -29,21 +26,21 @@ impl Files {
                 continue;
             }
             let same =
-                lock(&self.users).get(name).filter(|(old, _)| old == content).map(|(_, users)| Arc::clone(users));
+                self.users.lock().get(name).filter(|(old, _)| old == content).map(|(_, users)| Arc::clone(users));
             match same.map_or_else(|| Users::read(&content.0).map(Arc::new), Ok) {
                 Ok(read) => drop(users.insert(name.clone(), (content.clone(), read))),
                 Err(why) => tracing::warn!(%name, why, "cannot use a password file"),
             }
         }
-        *lock(&self.users) = users;
-        *lock(&self.pages) = pages;
+        *self.users.lock() = users;
+        *self.pages.lock() = pages;
     }
 
     pub(crate) fn users(&self, secret: &FileName) -> Option<Arc<Users>> {
-        lock(&self.users).get(secret).map(|(_, users)| Arc::clone(users))
+        self.users.lock().get(secret).map(|(_, users)| Arc::clone(users))
     }
 
     pub(crate) fn page(&self, config: &FileName) -> Option<Bytes> {
-        lock(&self.pages).get(config).cloned()
+        self.pages.lock().get(config).cloned()
     }
 }

@@ -1,14 +1,11 @@
 //! Counts the requests of each route and service. No label comes from a request, so clients cannot add series.
 
 use hyper::StatusCode;
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use shoal_rt::mutex::lock;
 use std::{
     net::IpAddr,
-    sync::{
-        Mutex,
-        atomic::{AtomicU64, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
@@ -90,13 +87,13 @@ impl Meter {
     }
 
     pub(crate) fn count_loop(&self, sender: IpAddr, now: u64) {
-        let mut looping = lock(&self.looping);
+        let mut looping = self.looping.lock();
         let before = looping.filter(|(.., last)| now < last + LOOP_SHOWN_FOR_MS).map_or(0, |(_, count, _)| count);
         *looping = Some((sender, before.saturating_add(1), now));
     }
 
     pub(crate) fn redirect_loop(&self) -> Option<RedirectLoop> {
-        let (sender, count, last) = (*lock(&self.looping))?;
+        let (sender, count, last) = (*self.looping.lock())?;
         let is_looping = count >= LOOP_REQUESTS && now_ms() < last + LOOP_SHOWN_FOR_MS;
         is_looping.then(|| RedirectLoop { route: self.route.clone(), service: self.service.clone(), sender })
     }

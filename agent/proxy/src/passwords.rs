@@ -5,14 +5,14 @@
 
 use data_encoding::BASE64;
 use hyper::{HeaderMap, StatusCode, header::AUTHORIZATION};
+use parking_lot::Mutex;
 use ring::digest::{Context, SHA256};
 use shoal_common::route::passwords::{self, Hash, Scheme};
-use shoal_rt::mutex::lock;
 use std::{
     collections::BTreeMap,
     hash::{BuildHasher as _, RandomState},
     io,
-    sync::{Arc, Mutex, mpsc},
+    sync::{Arc, mpsc},
     thread,
     time::{Duration, Instant},
 };
@@ -87,7 +87,7 @@ impl Checker {
         let mut digest = Context::new(&SHA256);
         [hash.text.as_bytes(), &password].into_iter().for_each(|part| digest.update(part));
         let digest = digest.finish().as_ref().to_vec();
-        let is_known = || lock(&users.known).get(&user) == Some(&digest);
+        let is_known = || users.known.lock().get(&user) == Some(&digest);
         let checked = async {
             let of_client = Arc::clone(&self.queues[self.hasher.hash_one(client) as usize % QUEUES]).lock_owned().await;
             let turn = [of_client, Arc::clone(&users.queue).lock_owned().await];
@@ -101,7 +101,7 @@ impl Checker {
             if !is_right || own.is_none() {
                 return Err(WRONG);
             }
-            lock(&users.known).insert(user.clone(), digest.clone());
+            users.known.lock().insert(user.clone(), digest.clone());
             Ok(())
         };
         if is_known() { Ok(()) } else { timeout(WAIT_TIMEOUT, checked).await.unwrap_or(Err(BUSY)) }

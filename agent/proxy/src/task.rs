@@ -10,14 +10,14 @@ use hyper::{
     rt::Executor,
 };
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use shoal_common::chain;
-use shoal_rt::mutex::lock;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     io,
     net::SocketAddr,
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -132,7 +132,7 @@ impl Task {
     }
 
     fn take(&self, worker: usize, now: u64) -> Option<Connection> {
-        let idle = &mut lock(&self.pools[worker]).idle;
+        let idle = &mut self.pools[worker].lock().idle;
         while let Some((connection, _)) = idle.pop().filter(|(_, since)| now < since + millis(KEPT_FOR)) {
             match &connection {
                 Connection::H1(sender, _) if sender.is_ready() => return Some(connection),
@@ -144,7 +144,7 @@ impl Task {
     }
 
     fn keep(self: &Arc<Self>, worker: usize, connection: Connection) {
-        let mut pool = lock(&self.pools[worker]);
+        let mut pool = self.pools[worker].lock();
         pool.idle.push((connection, now_ms()));
         if !std::mem::replace(&mut pool.is_swept, true) {
             tokio::spawn(Arc::clone(self).sweep(worker));
@@ -155,7 +155,7 @@ impl Task {
     async fn sweep(self: Arc<Self>, worker: usize) {
         loop {
             sleep(KEPT_FOR).await;
-            let (mut pool, now) = (lock(&self.pools[worker]), now_ms());
+            let (mut pool, now) = (self.pools[worker].lock(), now_ms());
             pool.idle.retain(|(_, since)| now < since + millis(KEPT_FOR));
             pool.is_swept = !pool.idle.is_empty();
             if !pool.is_swept {

@@ -20,9 +20,9 @@ mod unnamed;
 mod volumes;
 
 use futures::stream::BoxStream;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{data::VolumeInstanceId, name::Labels};
 use shoal_image::ids::Ids;
-use shoal_rt::mutex::lock;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -30,7 +30,7 @@ use std::{
     io,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::sync::watch;
@@ -125,7 +125,7 @@ enum Busy {
 
 impl Drop for Inner {
     fn drop(&mut self) {
-        if let Some(task) = lock(&self.noticing).take() {
+        if let Some(task) = self.noticing.lock().take() {
             task.abort();
         }
     }
@@ -192,7 +192,7 @@ impl Runtime {
                 fatal.report(format!("the task \"ends of containers\" has ended: {panic}"));
             }
         });
-        *lock(&runtime.0.noticing) = Some(task.abort_handle());
+        *runtime.0.noticing.lock() = Some(task.abort_handle());
         let unsettled: Vec<String> =
             runtime.containers().values().filter(|e| e.is_unsettled()).map(|e| e.record.id.clone()).collect();
         for id in unsettled {
@@ -389,7 +389,7 @@ impl Runtime {
 
     /// Where the files of this container were moved, if they were unreadable.
     pub fn set_aside(&self, id: &str) -> Option<SetAside> {
-        lock(&self.0.set_aside).get(id).cloned()
+        self.0.set_aside.lock().get(id).cloned()
     }
 
     fn attach_dir(&self) -> PathBuf {
@@ -412,7 +412,7 @@ impl Runtime {
     }
 
     fn containers(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
-        lock(&self.0.containers)
+        self.0.containers.lock()
     }
 
     fn running(&self, id: &str) -> Result<Arc<Record>, Error> {

@@ -6,15 +6,12 @@
 mod plan;
 mod usage;
 
+use parking_lot::Mutex;
 use shoal_common::{assignment::Assignment, chain};
 use shoal_image::StoredImage;
 use shoal_proto::pb;
 use shoal_runtime::Reference;
-use std::{
-    convert::identity,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{convert::identity, sync::Arc, time::Duration};
 use tokio::{
     sync::watch,
     time::{sleep, timeout},
@@ -62,7 +59,7 @@ impl Disk {
 
     /// Asks the managers through this agent's session from now on. Must be called for each agent that starts.
     pub fn follow(&self, agent: &Agent) {
-        *self.0.manager.lock().unwrap_or_else(PoisonError::into_inner) = agent.manager();
+        *self.0.manager.lock() = agent.manager();
     }
 
     /// Collects unused images whenever the disk is too full, and then old logs. Never returns.
@@ -146,7 +143,7 @@ impl Disk {
     }
 
     async fn ask(&self, images: Vec<pb::HeldImage>) -> Result<Vec<String>, String> {
-        let mut manager = self.0.manager.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut manager = self.0.manager.lock().clone();
         let client = manager.wait_for(Option::is_some).await.ok().and_then(|client| client.clone());
         let mut client = client.ok_or("this host has no session with a manager")?;
         match client.find_needed_images(pb::FindNeededImagesRequest { images }).await {

@@ -4,6 +4,7 @@ mod description;
 mod leave;
 mod standing;
 
+use parking_lot::Mutex;
 use shoal_common::{
     Invalid, NetworkId, NodeId, WorkloadId,
     assignment::{
@@ -25,7 +26,7 @@ use std::{
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
@@ -108,10 +109,6 @@ pub enum Error {
     NotCleared(Vec<String>),
     #[error("cannot stop all containers: {}", .0.join("; "))]
     NotStopped(Vec<String>),
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Handle on a host. Cheap to clone.
@@ -265,33 +262,33 @@ impl Host {
     }
 
     pub(crate) fn assignment(&self) -> Arc<Assignment> {
-        lock(&self.0.assignment).borrow().clone()
+        self.0.assignment.lock().borrow().clone()
     }
 
     pub(crate) fn assignments(&self) -> watch::Receiver<Arc<Assignment>> {
-        lock(&self.0.assignment).clone()
+        self.0.assignment.lock().clone()
     }
 
     pub(crate) fn wiring(&self, container: WorkloadId) -> Option<shoal_proto::pb::Wiring> {
         let assignment = self.assignment();
-        lock(&self.0.networks).as_ref()?.wiring(&assignment, container)
+        self.0.networks.lock().as_ref()?.wiring(&assignment, container)
     }
 
     pub(crate) fn follow_networks(&self, networks: impl Networks + 'static) {
-        *lock(&self.0.networks) = Some(Box::new(networks));
+        *self.0.networks.lock() = Some(Box::new(networks));
     }
 
     pub(crate) fn task_state(&self, task: WorkloadId) -> Option<TaskState> {
-        lock(&self.0.task_states).as_ref()?.state_of(task)
+        self.0.task_states.lock().as_ref()?.state_of(task)
     }
 
     pub(crate) fn follow_tasks(&self, states: impl TaskStates + 'static) {
-        *lock(&self.0.task_states) = Some(Box::new(states));
+        *self.0.task_states.lock() = Some(Box::new(states));
     }
 
     /// Uses this assignment from now on. Each agent must call this when it starts.
     pub(crate) fn follow(&self, assignment: watch::Receiver<Arc<Assignment>>) {
-        *lock(&self.0.assignment) = assignment;
+        *self.0.assignment.lock() = assignment;
     }
 
     /// The guests to disconnect: their runtimes have released them, but the managers do not know that yet.

@@ -7,16 +7,11 @@ mod plan;
 mod read;
 mod store;
 
+use parking_lot::Mutex;
 use shoal_common::{Timestamp, assignment::Assignment, label, name::Labels};
-use shoal_rt::{clock::now, mutex::lock};
+use shoal_rt::clock::now;
 use shoal_runtime::{ContainerState, ContainerStatus, Exit, Runtime};
-use std::{
-    collections::BTreeSet,
-    io,
-    path::PathBuf,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::BTreeSet, io, path::PathBuf, sync::Arc, time::Duration};
 use tokio::sync::{Notify, watch};
 
 use plan::{End, Key, Log};
@@ -108,7 +103,7 @@ impl KeptLogs {
         work: impl FnOnce(&mut Store) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let this = self.0.clone();
-        let locked = move || match &mut *lock(&this.store) {
+        let locked = move || match &mut *this.store.lock() {
             Some(store) => work(store),
             closed => work(closed.insert(Store::open(&this.dir)?)),
         };

@@ -4,13 +4,12 @@
 //! The requests to the resolver run beside the reconciler. So a resolver that does not answer delays published ports,
 //! and nothing else.
 
+use parking_lot::Mutex;
 use shoal_common::{ServiceId, WorkloadId, chain};
 use shoal_plan::{Listener, Listeners, Publisher, Shared};
-use shoal_rt::mutex::lock;
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, SocketAddr},
-    sync::Mutex,
     time::Duration,
 };
 use tokio::{sync::watch, time::sleep};
@@ -112,7 +111,7 @@ impl Ports {
 
     /// The wanted ports at which the resolver does not listen. Each pass asks, so the result is kept.
     fn not_open(&self, status: &PortStatus) -> Vec<Listener> {
-        let mut known = lock(&self.not_open);
+        let mut known = self.not_open.lock();
         known.take_if(|(open, _)| *open != status.open);
         let (open, rest) = known.get_or_insert_with(|| {
             (status.open.clone(), self.listeners.keys().filter(|it| !status.open.contains(it)).copied().collect())

@@ -1,5 +1,6 @@
 //! The main loop of the proxy's process, which gives up its privileges and then serves the requests of daemons.
 
+use parking_lot::Mutex;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use shoal_common::route::HTTPS_PORT;
 use shoal_proxy::{
@@ -7,7 +8,6 @@ use shoal_proxy::{
     access::{self, AccessLog},
     spool::{self, Spool},
 };
-use shoal_rt::mutex::lock;
 use std::{
     io,
     net::TcpListener,
@@ -16,7 +16,7 @@ use std::{
         unix::net,
     },
     path::Path,
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -99,7 +99,7 @@ impl Server {
         let begun = Instant::now();
         loop {
             sleep(CHECK_EVERY).await;
-            let listening = lock(&self.listening);
+            let listening = self.listening.lock();
             // Each connection of a daemon holds the server.
             let is_abandoned =
                 listening.sockets.is_empty() && Arc::strong_count(self) == 1 && begun.elapsed() > IDLE_TIMEOUT;
@@ -116,13 +116,13 @@ impl Server {
             let mut sockets = Vec::new();
             let reply = match frame.decode()? {
                 Request::Hello => {
-                    let listening = lock(&self.listening);
+                    let listening = self.listening.lock();
                     sockets = listening.sockets.iter().map(TcpListener::try_clone).collect::<io::Result<_>>()?;
                     Reply::Hello { build: BUILD.to_owned(), is_retiring: listening.retired.is_some() }
                 }
                 Request::Retire => {
                     self.listen(Vec::new()).await?;
-                    lock(&self.listening).retired.get_or_insert_with(Instant::now);
+                    self.listening.lock().retired.get_or_insert_with(Instant::now);
                     self.proxy.retire();
                     Reply::Done
                 }
@@ -155,8 +155,8 @@ impl Server {
         for socket in &sockets {
             accepting.spawn(self.proxy.clone().serve(socket.try_clone()?, socket.local_addr()?.port() == HTTPS_PORT));
         }
-        lock(&self.listening).sockets = sockets;
-        std::mem::swap(&mut lock(&self.listening).accepting, &mut accepting);
+        self.listening.lock().sockets = sockets;
+        std::mem::swap(&mut self.listening.lock().accepting, &mut accepting);
         accepting.shutdown().await;
         Ok(())
     }

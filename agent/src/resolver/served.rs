@@ -13,7 +13,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr, TcpListener as StdTcpListener, UdpSocket as StdUdpSocket},
     os::fd::OwnedFd,
-    sync::{Arc, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -38,7 +38,7 @@ const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Served {
     resolver: Resolver,
     /// The assignment that the daemon sent last. Every answer comes from it.
-    known: std::sync::Mutex<Assignment>,
+    known: parking_lot::Mutex<Assignment>,
     zone: watch::Sender<Arc<Zone>>,
     /// Whether the daemon has sent an assignment yet.
     has_assignment: watch::Sender<bool>,
@@ -108,7 +108,7 @@ impl Default for Served {
     fn default() -> Self {
         Self {
             resolver: Resolver::new(),
-            known: std::sync::Mutex::default(),
+            known: parking_lot::Mutex::default(),
             zone: watch::Sender::default(),
             has_assignment: watch::Sender::new(false),
             servers: watch::Sender::default(),
@@ -120,7 +120,7 @@ impl Default for Served {
 impl Served {
     /// Sets the assignment that every answer comes from.
     pub(super) fn set_assignment(&self, assignment: Assignment) {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         *known = assignment;
         self.zone.send_replace(Arc::new(Zone::of(&known).with_views(known.views())));
         self.has_assignment.send_replace(true);
@@ -128,7 +128,7 @@ impl Served {
 
     /// Applies a change to the assignment. Refuses a change that is based on another generation.
     pub(super) fn change(&self, delta: AssignmentDelta) -> Result<(), Refused> {
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.known.lock();
         known.fold(delta)?;
         let next = self.zone.borrow().after(&known).with_views(known.views());
         self.zone.send_replace(Arc::new(next));

@@ -4,9 +4,9 @@ use nix::{
     fcntl::{Flock, FlockArg},
     net::if_::if_nametoindex,
 };
+use parking_lot::Mutex;
 use shoal_dns::upstream_servers;
 use shoal_plan::nft::Anchor;
-use shoal_rt::mutex::lock;
 use std::{
     collections::BTreeMap,
     fs::{File, Permissions},
@@ -14,7 +14,7 @@ use std::{
     os::{fd::OwnedFd, unix::fs::PermissionsExt as _},
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicUsize, Ordering},
     },
     time::Duration,
@@ -142,7 +142,7 @@ impl Process {
                     Reply::Unavailable(closed.into_iter().collect())
                 }
                 Request::Anchor(anchor) => {
-                    let before = lock(&self.anchors).insert(anchor, fds);
+                    let before = self.anchors.lock().insert(anchor, fds);
                     // Closing the socket blocks until the kernel has deleted its table.
                     on_a_thread(move || drop(before)).await?;
                     Reply::Done

@@ -1,5 +1,6 @@
 //! The reports about this host's workloads. The latest one of each is kept until the managers have it.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{
     WorkloadId,
     assignment::Assignment,
@@ -8,7 +9,7 @@ use shoal_common::{
 use shoal_proto::convert::{Report, RunReport, TaskReport};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
 };
 use tokio::sync::Notify;
 
@@ -125,7 +126,7 @@ impl Reports {
     }
 
     fn merged(&self) -> MutexGuard<'_, Merged> {
-        self.0.merged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.merged.lock()
     }
 }
 

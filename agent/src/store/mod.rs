@@ -14,6 +14,7 @@ mod mark;
 mod rows;
 mod specs;
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{
     Generation, NodeId,
     assignment::{Assignment, AssignmentDelta},
@@ -24,7 +25,7 @@ use std::{
     fs,
     io::{self, Write as _},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -288,11 +289,11 @@ impl AssignmentStore {
     }
 
     fn disk(&self) -> MutexGuard<'_, Disk> {
-        self.0.disk.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.disk.lock()
     }
 
     fn problems(&self) -> MutexGuard<'_, Problems> {
-        self.0.problems.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.problems.lock()
     }
 }
 

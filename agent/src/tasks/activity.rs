@@ -1,6 +1,7 @@
 //! The progress of a running step, as text for users.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 
 /// What a step is doing at the moment. Clones share the text: the step writes it, and the loop reads it.
 #[derive(Debug, Clone, Default)]
@@ -14,10 +15,10 @@ impl Activity {
     pub(super) fn set(&self, what: impl Into<String>) {
         let what = what.into();
         tracing::debug!("{what}");
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = what;
+        *self.0.lock() = what;
     }
 
     pub(super) fn get(&self) -> String {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }

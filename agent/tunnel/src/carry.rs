@@ -7,6 +7,7 @@ use boringtun::{
     x25519::{self, StaticSecret},
 };
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use parking_lot::RwLock;
 use rand::TryRngCore as _;
 use shoal_common::{Mtu, tunnel::PublicKey};
 use shoal_plan::Peer;
@@ -15,7 +16,7 @@ use std::{
     io::{self, Read, Write},
     net::{IpAddr, SocketAddr},
     os::fd::AsFd,
-    sync::{Arc, PoisonError, RwLock},
+    sync::Arc,
 };
 
 use crate::{
@@ -63,13 +64,13 @@ impl Tunnel {
     }
 
     pub(crate) fn set(&self, gone: &[PublicKey], come: &[Peer]) {
-        let mut peers = self.peers.write().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.peers.write();
         gone.iter().for_each(|key| peers.remove(*key));
         come.iter().for_each(|new| peers.set(new, &self.secret));
     }
 
     fn read<T>(&self, f: impl FnOnce(&Peers) -> T) -> T {
-        f(&self.peers.read().unwrap_or_else(PoisonError::into_inner))
+        f(&self.peers.read())
     }
 
     /// Sends the handshakes and keepalives that are due. Call it several times per second.

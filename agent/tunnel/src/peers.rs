@@ -4,11 +4,12 @@ use boringtun::{
     noise::Tunn,
     x25519::{self, StaticSecret},
 };
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::tunnel::PublicKey;
 use std::{
     collections::{BTreeSet, HashMap},
     net::{IpAddr, SocketAddr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -31,7 +32,7 @@ pub(crate) struct State {
 
 impl Peer {
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

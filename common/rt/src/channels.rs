@@ -4,13 +4,9 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, Shared},
 };
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::NodeId;
-use std::{
-    collections::BTreeMap,
-    fmt,
-    net::SocketAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, fmt, net::SocketAddr};
 use tonic::transport::Channel;
 
 use crate::tasks;
@@ -46,7 +42,7 @@ impl Channels {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<(NodeId, SocketAddr), Connecting>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -4,11 +4,12 @@
 //! oldest one of the address that has the most. So silent connections block neither other hosts nor other processes at
 //! the same address (a host's containers share its address).
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{LogIndex, NodeId, Timestamp, user::KeyDigest};
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv6Addr},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::time::Instant;
@@ -173,7 +174,7 @@ impl Connections {
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

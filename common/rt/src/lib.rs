@@ -20,7 +20,6 @@ pub mod introduction;
 pub mod json;
 pub mod middleware;
 pub mod msgpack;
-pub mod mutex;
 pub mod not_a_manager;
 pub mod paced;
 pub mod passed_on;

@@ -7,13 +7,14 @@
 //! Each task is boxed before it is spawned. Otherwise tokio's code for a task would be compiled four times for every caller.
 
 use futures::{FutureExt as _, future::BoxFuture};
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     any::Any,
     collections::BTreeMap,
     fmt,
     panic::AssertUnwindSafe,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -186,7 +187,7 @@ impl Tasks {
 
 impl Running {
     fn names(&self) -> MutexGuard<'_, BTreeMap<u64, &'static str>> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+        self.names.lock()
     }
 }
 

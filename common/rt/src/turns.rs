@@ -1,11 +1,8 @@
 //! Limits the concurrent TLS handshakes from this host to each other host. A host that receives too many from one
 //! address aborts the oldest, because it cannot authenticate them yet (see `connections`).
 
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::connections::HANDSHAKES_PER_ADDRESS;
@@ -22,7 +19,7 @@ impl Turns {
     /// Waits for a turn with the host at `addr`. The turn ends when the permit is dropped.
     pub(crate) async fn next(&self, addr: SocketAddr) -> Option<OwnedSemaphorePermit> {
         let turns = {
-            let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut all = self.0.lock();
             // Unused semaphores are dropped. Every caller that has a turn or waits for one holds a reference.
             all.retain(|_, turns| Arc::strong_count(turns) > 1);
             Arc::clone(all.entry(addr).or_insert_with(|| Arc::new(Semaphore::new(AT_ONCE))))
@@ -48,6 +45,6 @@ mod tests {
         assert!(next(one).is_some());
         drop(taken);
         assert!(next(other).is_some());
-        assert_eq!(turns.0.lock().unwrap().len(), 1, "the turns of a host are forgotten when nobody needs them");
+        assert_eq!(turns.0.lock().len(), 1, "the turns of a host are forgotten when nobody needs them");
     }
 }

@@ -5,15 +5,15 @@ mod files;
 mod image;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use parking_lot::Mutex;
 use shoal_common::upload::Digest;
 use shoal_proto::pb;
-use shoal_rt::{chunks, mutex::lock, not_a_manager};
+use shoal_rt::{chunks, not_a_manager};
 use std::{
     collections::BTreeSet,
     fs::File,
     io::{self, Read as _, Write as _},
     path::PathBuf,
-    sync::Mutex,
     time::Duration,
 };
 use tokio::{task::spawn_blocking, time::sleep};
@@ -103,7 +103,7 @@ async fn attempt(
     let layers = image.layers.iter().filter_map(|(digest, path)| {
         let (offset, path) = (*missing.get(&digest.to_string())?, path.clone());
         let count = move |bytes: usize| {
-            let (sent, progress) = &mut *lock(counts);
+            let (sent, progress) = &mut *counts.lock();
             sent.bytes += bytes as u64;
             progress(**sent);
         };
@@ -113,7 +113,7 @@ async fn attempt(
                 Code::DataLoss if offset > 0 => Status::aborted(failed.message()),
                 _ => failed,
             })?;
-            lock(counts).0.layers += 1;
+            counts.lock().0.layers += 1;
             Ok::<_, Status>(())
         })
     });

@@ -2,12 +2,12 @@
 //! each member. A separate call for each message would cost more bytes, system calls and wake-ups than the message
 //! itself.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::NodeId;
 use shoal_proto::pb::{RaftMessage, raft_client::RaftClient};
 use std::{
     collections::BTreeMap,
     net::SocketAddr,
-    sync::{Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
 };
 use tokio::sync::mpsc;
@@ -68,6 +68,6 @@ impl Appends {
     }
 
     fn idle(&self) -> MutexGuard<'_, Idle> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

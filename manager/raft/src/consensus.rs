@@ -13,6 +13,7 @@ use openraft::{
     impls::BasicNode,
     raft::ReadPolicy,
 };
+use parking_lot::Mutex;
 use shoal_common::{LogIndex, NodeId};
 use shoal_proto::pb::ReadIndexReply;
 use shoal_state::{Outcome, Proposal, State};
@@ -20,7 +21,7 @@ use std::{
     collections::BTreeMap,
     fmt,
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -382,7 +383,7 @@ impl Consensus {
     /// Notes a message (entries or a heartbeat) from this node. It counts only if the node is the current leader.
     pub(crate) fn heard(&self, from: NodeId, is_stalled: bool) {
         if self.0.raft.metrics().borrow_watched().current_leader == Some(from.0) {
-            *self.0.led.lock().unwrap_or_else(PoisonError::into_inner) = Some((from, rt::Instant::now()));
+            *self.0.led.lock() = Some((from, rt::Instant::now()));
             self.0.peers.progress().set_stalled(is_stalled);
         }
     }
@@ -392,12 +393,7 @@ impl Consensus {
         if self.0.leadership.borrow().is_self {
             return Some(Duration::ZERO);
         }
-        self.0
-            .led
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .filter(|(by, _)| *by != sender)
-            .map(|(_, at)| rt::Instant::now() - at)
+        self.0.led.lock().filter(|(by, _)| *by != sender).map(|(_, at)| rt::Instant::now() - at)
     }
 
     /// Whether this member leads with a majority, or has heard another leader lately.

@@ -1,12 +1,9 @@
 //! What a leader knows about the other members: which ones fail, since when, and why.
 
 use openraft::Instant as _;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{NodeId, finding::Code};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::{rt::Instant, types::LogId};
 
@@ -27,7 +24,7 @@ struct MemberFault {
 
 impl Health {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, MemberFault>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn answers(&self, node: NodeId) {

@@ -4,6 +4,7 @@
 //! This process then remembers the decrypted key, because it may open the store again.
 
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce, aead::Aead as _};
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::UnlockKey;
 use shoal_rt::durable;
 use std::{
@@ -11,7 +12,6 @@ use std::{
     fmt, fs, io,
     os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
 };
 
 use crate::seal::Key;
@@ -25,7 +25,7 @@ const NONCE_BYTES: usize = 24;
 static OPENED: Mutex<BTreeMap<PathBuf, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 fn opened() -> MutexGuard<'static, BTreeMap<PathBuf, Vec<u8>>> {
-    OPENED.lock().unwrap_or_else(PoisonError::into_inner)
+    OPENED.lock()
 }
 
 /// The source of an [`io::Error`]: nobody has unlocked the store since this process started.

@@ -9,14 +9,10 @@ use openraft::{
     EntryPayload, Instant as _, OptionalSend,
     storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine},
 };
+use parking_lot::Mutex;
 use shoal_common::{Level, LogIndex, finding::Code};
 use shoal_state::{Outcome, Proposal, State};
-use std::{
-    collections::VecDeque,
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::VecDeque, io, sync::Arc, time::Duration};
 
 use crate::{
     codec::newer_needed,
@@ -72,10 +68,6 @@ impl Machine {
     pub(crate) fn new(disk: Disk, snapshots: Snapshots, published: Published) -> Self {
         Self { disk, snapshots, applied: Arc::new(Mutex::new(Applied { published, ..Applied::default() })) }
     }
-}
-
-fn lock(applied: &Mutex<Applied>) -> MutexGuard<'_, Applied> {
-    applied.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Applied {
@@ -134,7 +126,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     type SnapshotBuilder = Builder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
-        let applied = lock(&self.applied);
+        let applied = self.applied.lock();
         Ok((applied.last, applied.membership.clone()))
     }
 
@@ -150,17 +142,17 @@ impl RaftStateMachine<TypeConfig> for Machine {
         };
         while let Some(chunk) = entries.next().await {
             let mut queue = chunk.into_iter().collect::<io::Result<Queue>>()?;
-            lock(&self.applied).advance(&mut queue, here)?;
+            self.applied.lock().advance(&mut queue, here)?;
             if !queue.is_empty() {
                 let applied = Arc::clone(&self.applied);
-                rt::compute(move || lock(&applied).advance(&mut queue, |_, _| true)).await??;
+                rt::compute(move || applied.lock().advance(&mut queue, |_, _| true)).await??;
             }
         }
         Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        let applied = lock(&self.applied);
+        let applied = self.applied.lock();
         Builder {
             disk: self.disk.clone(),
             snapshots: self.snapshots.clone(),
@@ -181,7 +173,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
             .await?;
         #[cfg(feature = "sim")]
         crate::sim::oracle::installed(meta.last_log_id, &state);
-        let mut applied = lock(&self.applied);
+        let mut applied = self.applied.lock();
         applied.state = Arc::new(state);
         applied.last = meta.last_log_id;
         applied.membership = meta.last_membership.clone();
@@ -278,7 +270,7 @@ mod tests {
                     None => applying.await.unwrap(),
                 }
             });
-            assert_eq!(lock(&machine.applied).state.applied, LogIndex(index));
+            assert_eq!(machine.applied.lock().state.applied, LogIndex(index));
         }
     }
 }

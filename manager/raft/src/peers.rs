@@ -14,6 +14,7 @@ use openraft::{
     },
     type_config::alias::WatchReceiverOf,
 };
+use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use shoal_common::NodeId;
 use shoal_proto::pb::ReadIndexReply;
@@ -21,7 +22,7 @@ use shoal_state::State;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, OnceLock, PoisonError,
+        Arc, OnceLock,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -105,7 +106,7 @@ impl Peers {
 
     /// From now on, this member is reached at `addr`.
     pub(crate) fn locate(&self, node: NodeId, addr: &str) {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner).insert(node, addr.to_owned());
+        self.addresses.lock().insert(node, addr.to_owned());
     }
 
     pub(crate) fn peer(&self, node: NodeId, addr: &str) -> Peer {
@@ -125,7 +126,7 @@ impl Peers {
 
 impl Peer {
     fn addr(&self) -> String {
-        self.addresses.lock().unwrap_or_else(PoisonError::into_inner).get(&self.node).cloned().unwrap_or_default()
+        self.addresses.lock().get(&self.node).cloned().unwrap_or_default()
     }
 
     /// Sends a request, and returns the member's encoded answer.
@@ -310,7 +311,7 @@ async fn stuck(taken: &AtomicU64) {
 mod tests {
     use super::*;
     use openraft::{entry::RaftEntry as _, impls::leader_id_std::LeaderId, vote::RaftLeaderId as _};
-    use std::sync::Mutex;
+    use parking_lot::Mutex;
 
     use crate::{files::os::Os, types::Entry};
 
@@ -320,7 +321,7 @@ mod tests {
     #[async_trait::async_trait]
     impl Transport for ScriptedTransport {
         async fn ask(&self, to: NodeId, _: &str, _: Kind, _: Vec<u8>) -> Result<Vec<u8>, SendError> {
-            match self.0.lock().unwrap().pop() {
+            match self.0.lock().pop() {
                 Some(answer) => Ok(codec::encode(&answer).unwrap()),
                 None => Err(SendError::Timeout { node: to, limit: TIMEOUT }),
             }

@@ -2,10 +2,11 @@
 //! even if its disk hangs or its link is too slow, so its answers show neither.
 
 use openraft::ServerState;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::NodeId;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -48,7 +49,7 @@ struct Lag {
 
 impl Progress {
     fn lock(&self) -> MutexGuard<'_, Observed> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Must be called several times per second. A leader judges the other members, and any other member judges itself.

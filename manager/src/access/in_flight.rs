@@ -1,12 +1,9 @@
 //! Counts the calls that each caller has under way.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{NodeId, node::Role};
 use shoal_rt::Peer;
-use std::{
-    collections::BTreeMap,
-    net::IpAddr,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use tonic::Status;
 
 /// The limit of calls from one address without a certificate, such as those of a joining host. Each may hold 64 KiB.
@@ -55,7 +52,7 @@ impl InFlight {
     }
 
     fn calls(&self) -> MutexGuard<'_, BTreeMap<Caller, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,6 +1,7 @@
 //! Refuses the calls of a node's copy, and of a host that has acted on a history that this log has lost. Both have valid
 //! certificates.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{
     NodeId,
     finding::Code,
@@ -15,12 +16,7 @@ use shoal_proto::{
 };
 use shoal_rt::{Credentials, clock, connect::connect_at, introduction, tasks};
 use shoal_state::{Command, MachineChange, Node, Recognition, State, Task};
-use std::{
-    collections::BTreeMap,
-    io::ErrorKind,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, io::ErrorKind, sync::Arc, time::Duration};
 use tokio::{
     net::TcpStream,
     sync::oneshot,
@@ -120,7 +116,7 @@ impl Machines {
     }
 
     fn unanswered(&self) -> MutexGuard<'_, BTreeMap<NodeId, (Machine, Instant)>> {
-        self.unanswered.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unanswered.lock()
     }
 }
 

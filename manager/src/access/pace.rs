@@ -1,11 +1,9 @@
 //! Limits how often a worker may call. Most calls of its users add a log entry, which every manager syncs.
 
+use parking_lot::Mutex;
 use shoal_common::{NodeId, node::Role};
 use shoal_rt::{Buckets, Peer, Rate};
-use std::{
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 /// A worker gets a burst, for example for a script that runs containers, and then a hundred calls a second. That is
 /// several times what one host can start.
@@ -23,7 +21,7 @@ impl Default for Pace {
 impl Pace {
     /// Counts one call of the node, and returns how long that call has to wait.
     pub(super) fn take(&self, node: NodeId) -> Duration {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).take(node)
+        self.0.lock().take(node)
     }
 }
 

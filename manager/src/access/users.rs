@@ -2,6 +2,7 @@
 //!
 //! A key says only who calls. The rights are looked up at each call, in the newest state.
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use shoal_common::{
     Invalid,
@@ -11,16 +12,10 @@ use shoal_proto::{Call, Needs};
 use shoal_rt::{
     Buckets, Peer, Rate, UserPeer, clock,
     middleware::{Layer, Middleware, Next, Request, Response},
-    mutex::lock,
     tasks,
 };
 use shoal_state::{Object, Rejection, Rights, State};
-use std::{
-    error::Error as _,
-    net::IpAddr,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{error::Error as _, net::IpAddr, sync::Arc, time::Duration};
 use tokio::time::timeout;
 use tonic::{Code, Status, transport::server::UdsConnectInfo};
 use tracing::Instrument as _;
@@ -146,7 +141,7 @@ impl Gate {
         let (address, user) = peer.ok_or_else(|| Status::unauthenticated("this call needs a user's key"))?;
         let (address, manager) = (address.to_canonical(), self.handle.manager_once_known().await?);
         let is_known = manager.consensus.state().borrow().keys.contains_key(&user.key);
-        if !is_known && !lock(&self.limits).guesses.allows(address) {
+        if !is_known && !self.limits.lock().guesses.allows(address) {
             return Err(unknown_key());
         }
         let state = manager.consensus.read().await.map_err(refused)?;
@@ -210,7 +205,7 @@ impl Gate {
     }
 
     fn may_record(&self, principal: Principal) -> bool {
-        let mut limits = lock(&self.limits);
+        let mut limits = self.limits.lock();
         match principal {
             Principal::Stranger => limits.strangers.allows(()),
             _ => limits.refusals.allows(principal),

@@ -4,13 +4,14 @@
 //! sender has had its content. A file that the state does not name is deleted an hour after its last change.
 
 use futures::{Stream, StreamExt as _};
+use parking_lot::Mutex;
 use shoal_archive::decompress;
 use shoal_common::{
     UserId,
     quota::Resource,
     upload::{Digest, PACKED_MAX_BYTES, UNPACKED_MAX_BYTES},
 };
-use shoal_rt::{Hasher, durable, mutex::lock};
+use shoal_rt::{Hasher, durable};
 use shoal_state::Upload;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,7 +19,7 @@ use std::{
     io::{self, Read as _, Write as _},
     path::{Path, PathBuf},
     pin::pin,
-    sync::{Arc, Mutex, Weak},
+    sync::{Arc, Weak},
     time::{Duration, SystemTime},
 };
 use tokio::{
@@ -111,7 +112,7 @@ impl Blobs {
     /// Waits until no other call of this sender writes this blob.
     pub(crate) async fn part(&self, digest: Digest, sender: Sender) -> Part {
         let turn = {
-            let (mut writers, path) = (lock(&self.0.writers), self.path_for(digest, sender, "part"));
+            let (mut writers, path) = (self.0.writers.lock(), self.path_for(digest, sender, "part"));
             writers.retain(|_, turn| turn.strong_count() > 0);
             let turn = writers.get(&path).and_then(Weak::upgrade).unwrap_or_default();
             writers.insert(path, Arc::downgrade(&turn));

@@ -1,5 +1,6 @@
 //! Issues the first certificate of a host, and renews certificates.
 
+use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use shoal_common::{
     LogIndex, NodeId,
@@ -17,7 +18,6 @@ use shoal_rt::{Boxed, Buckets, Peer, Rate, clock};
 use shoal_state::{CaStep, Cluster, Command, Reply, State};
 use std::{
     net::{IpAddr, SocketAddr},
-    sync::{Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 use tokio::net::TcpStream;
@@ -55,15 +55,15 @@ impl Authority {
         if let Some(role) = role_of(secret, cluster(&here)?) {
             return Ok(role);
         }
-        let wait = lock(&self.wrong).take(from);
+        let wait = self.wrong.lock().take(from);
         if !wait.is_zero() {
             tracing::warn!(%from, "too many joins with a wrong token: refused without a check");
             let message =
                 format!("too many joins with a wrong token from {from}: try again in {} s", wait.as_secs() + 1);
             return Err(Status::resource_exhausted(message));
         }
-        if lock(&self.asked).wait(&()).is_zero() {
-            let _ = lock(&self.asked).take(());
+        if self.asked.lock().wait(&()).is_zero() {
+            let _ = self.asked.lock().take(());
             let newest = manager.consensus.read().await.map_err(refused)?;
             if let Some(role) = role_of(secret, cluster(&newest)?) {
                 return Ok(role);
@@ -76,10 +76,6 @@ impl Authority {
 
 fn wrong_token() -> Status {
     Status::unauthenticated("the join token is not valid (any more): see 'shoal join-token' on a manager")
-}
-
-fn lock<T>(buckets: &Mutex<T>) -> MutexGuard<'_, T> {
-    buckets.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[tonic::async_trait]

@@ -1,11 +1,8 @@
 //! How far the managers have sent the log's changes to their hosts. The leader blames no host for what it has not been sent.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{LogIndex, NodeId};
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 use super::streams::Streams;
@@ -43,7 +40,7 @@ impl Backlog {
     }
 
     fn reported(&self) -> MutexGuard<'_, BTreeMap<NodeId, (LogIndex, Instant)>> {
-        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reported.lock()
     }
 }
 

@@ -1,5 +1,6 @@
 //! The encoded endpoints of networks: each change is encoded once, not for each host on the network.
 
+use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use shoal_common::{
     NetworkId, WorkloadId,
@@ -8,7 +9,7 @@ use shoal_common::{
 use shoal_proto::convert::network_endpoints;
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 /// How many encoded changes are kept for streams that have not sent them yet.
@@ -52,7 +53,7 @@ impl Encoded {
     }
 
     fn change(&self, network: NetworkId, old: &Endpoints, new: &Endpoints) -> Arc<OnceLock<Rows>> {
-        let mut changes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.0.lock();
         let is_same = |c: &&Change| c.network == network && c.old.ptr_eq(old) && c.new.ptr_eq(new);
         if let Some(change) = changes.iter().rev().find(is_same) {
             return Arc::clone(&change.rows);

@@ -1,12 +1,13 @@
 //! What all streams of a manager share: the current state, recent states, and encoded changes.
 
+use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use shoal_common::{Generation, LogIndex, NodeId, assignment::Endpoints};
 use shoal_proto::{convert::digest, pb};
 use shoal_state::{State, View, view};
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 use tokio::{
     sync::{Semaphore, SemaphorePermit, watch},
@@ -104,12 +105,12 @@ impl Feed {
         if let Ok(changed) = timeout(KEPT_FOR, source.changed()).await {
             return changed.is_ok();
         }
-        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = [self.shown.borrow().clone()].into();
+        *self.kept.lock() = [self.shown.borrow().clone()].into();
         source.changed().await.is_ok()
     }
 
     fn keep(&self, state: Arc<State>) {
-        let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = self.kept.lock();
         kept.push_back(state);
         if kept.len() > KEPT {
             kept.pop_front();
@@ -139,7 +140,7 @@ impl Feed {
     /// The assignment that the host has, if this manager can compute the same one.
     pub(super) fn recall(&self, node: NodeId, held: AssignmentVersion) -> Option<View> {
         let state = {
-            let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+            let kept = self.kept.lock();
             kept.iter().find(|state| state.applied >= held.generation).cloned()?
         };
         let view = view(&state, node)?;

@@ -1,11 +1,12 @@
 //! Collects heartbeats of nodes for the leader, on this host or another.
 
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::NodeId;
 use shoal_control::liveness::slowness;
 use shoal_rt::clock;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tokio::{
@@ -192,7 +193,7 @@ impl Heard {
     }
 
     fn waiting(&self) -> MutexGuard<'_, Waiting> {
-        self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.waiting.lock()
     }
 }
 

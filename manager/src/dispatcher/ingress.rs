@@ -1,5 +1,6 @@
 //! The changes of published ports and routes. Every host gets them, so each is judged and encoded once.
 
+use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use shoal_common::{
     ServiceId,
@@ -8,7 +9,7 @@ use shoal_common::{
 use shoal_proto::convert::ingress_patch;
 use std::{
     collections::VecDeque,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
 };
 
 /// How many changes are kept for streams that have not sent them yet, and the limit of their total size.
@@ -33,7 +34,7 @@ impl IngressChanges {
         old: &Arc<IngressAssignment>,
         new: &Arc<IngressAssignment>,
     ) -> Changed {
-        let (rows, mut kept) = ([old, new].map(Arc::downgrade), self.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let (rows, mut kept) = ([old, new].map(Arc::downgrade), self.0.lock());
         if let Some((_, changed)) =
             kept.iter().rev().find(|([from, to], _)| from.ptr_eq(&rows[0]) && to.ptr_eq(&rows[1]))
         {

@@ -1,6 +1,7 @@
 //! Limits the status reports of a node. It may report only on its own workloads, with a limited number of rows, and one
 //! message at a time.
 
+use parking_lot::Mutex;
 use shoal_common::{NodeId, directory::HostPaths, inventory::Inventory, lan::LanReport, task::TaskStatus};
 use shoal_proto::{
     convert::{self, RunReport},
@@ -8,11 +9,7 @@ use shoal_proto::{
 };
 use shoal_rt::{Buckets, Rate};
 use shoal_state::{ContainerReport, PathsReport, PreparationReport, State, TaskReport, VolumesReport};
-use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tonic::Status;
 
 /// How many rows one message may have for tasks, containers and preparations together. An agent sends at most 256.
@@ -45,7 +42,7 @@ pub(super) struct Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        lock(&self.busy).remove(&self.node);
+        self.busy.lock().remove(&self.node);
     }
 }
 
@@ -79,19 +76,15 @@ impl Intake {
     /// Waits until the node may report again. Only one message is accepted at a time, because a single one can hold all
     /// that a host has to report.
     pub(super) async fn begin(&self, node: NodeId) -> Result<Turn, Status> {
-        if !lock(&self.busy).insert(node) {
+        if !self.busy.lock().insert(node) {
             let told = "a report of this node is being written already: send the next one after its answer";
             return Err(Status::resource_exhausted(told));
         }
         let turn = Turn { node, busy: Arc::clone(&self.busy) };
-        let wait = lock(&self.pace.0).take(node);
+        let wait = self.pace.0.lock().take(node);
         tokio::time::sleep(wait).await;
         Ok(turn)
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Skips rows that are invalid or concern another node. After a host has switched to a manager that lags, one such row

@@ -27,6 +27,7 @@ use futures::{
     StreamExt as _,
     stream::{self, BoxStream},
 };
+use parking_lot::Mutex;
 use shoal_common::{
     Invalid, LogIndex, NodeId, TaskId,
     node::{Availability, Liveness, NodeDescription, Role},
@@ -42,7 +43,7 @@ use shoal_rt::{Boxed, Tasks, tasks};
 use shoal_state::{Command, Node, State};
 use std::{
     net::SocketAddr,
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{
@@ -408,7 +409,7 @@ impl Dispatch {
     /// Returns the feed that the streams of this manager share, and creates it if there is none.
     fn feed(&self, manager: &Manager) -> Arc<Feed> {
         let states = manager.consensus.state();
-        let mut current = self.feed.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.feed.lock();
         if let Some(feed) = current.upgrade().filter(|feed| feed.is_of(&states)) {
             return feed;
         }

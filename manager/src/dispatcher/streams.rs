@@ -1,11 +1,12 @@
 //! One stream of assignments for each node, which is woken when a new state concerns the node.
 
+use parking_lot::Mutex;
 use shoal_common::{LogIndex, NodeId};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -118,7 +119,7 @@ impl Streams {
     /// notice.
     pub(super) fn open(&self, node: NodeId, from: SocketAddr) -> Stream {
         let number = {
-            let mut last = lock(&self.last);
+            let mut last = self.last.lock();
             *last += 1;
             *last
         };
@@ -132,19 +133,19 @@ impl Streams {
             is_unread: Arc::clone(&is_unread),
             progress: Progress::BEGINNING,
         };
-        if let Some(before) = lock(&self.newest).insert(node, open) {
+        if let Some(before) = self.newest.lock().insert(node, open) {
             before.end.send_replace(Some(End::Replaced(from)));
         }
         Stream { node, wake, is_unread, number, from, end, newest: Arc::clone(&self.newest) }
     }
 
     pub(super) fn len(&self) -> usize {
-        lock(&self.newest).len()
+        self.newest.lock().len()
     }
 
     /// Ends this many streams. Their hosts then choose another manager.
     pub(super) fn pass_on(&self, count: usize) {
-        let streams = lock(&self.newest);
+        let streams = self.newest.lock();
         let settled =
             streams.values().filter(|stream| stream.since.elapsed() >= SETTLED && stream.end.borrow().is_none());
         for stream in settled.take(count) {
@@ -154,8 +155,8 @@ impl Streams {
 
     /// Records that this state concerns the streams of these nodes, or all streams for `None`.
     pub(super) fn expect(&self, nodes: Option<&BTreeSet<NodeId>>, state: LogIndex) {
-        let mut streams = lock(&self.newest);
-        let before = std::mem::replace(&mut *lock(&self.expected), state);
+        let mut streams = self.newest.lock();
+        let before = std::mem::replace(&mut *self.expected.lock(), state);
         match nodes {
             None => streams.values_mut().for_each(|stream| stream.progress.expect(before, state)),
             Some(nodes) => nodes.iter().for_each(|node| {
@@ -168,7 +169,7 @@ impl Streams {
 
     /// Wakes the streams of these nodes (`None`: all streams). Returns the number of streams that it woke.
     pub(super) fn wake(&self, nodes: Option<&BTreeSet<NodeId>>) -> usize {
-        let streams = lock(&self.newest);
+        let streams = self.newest.lock();
         let concerned: Vec<&Open> = match nodes {
             None => streams.values().collect(),
             Some(nodes) => nodes.iter().filter_map(|node| streams.get(node)).collect(),
@@ -179,7 +180,7 @@ impl Streams {
 
     /// How many streams of these nodes (`None`: of all) have not yet dealt with a state that concerns them.
     pub(super) fn lagging(&self, nodes: Option<&BTreeSet<NodeId>>) -> usize {
-        let streams = lock(&self.newest);
+        let streams = self.newest.lock();
         let lags = |stream: &&Open| stream.progress.lags();
         match nodes {
             None => streams.values().filter(lags).count(),
@@ -189,8 +190,8 @@ impl Streams {
 
     /// The entry up to which all changes have been sent, or `None` without streams. What a host does not read is its own delay.
     pub(super) fn sent(&self) -> Option<LogIndex> {
-        let streams = lock(&self.newest);
-        let expected = *lock(&self.expected);
+        let streams = self.newest.lock();
+        let expected = *self.expected.lock();
         let of = |stream: &Open| match stream.progress.lags() && !stream.is_unread.load(Ordering::Relaxed) {
             true => stream.progress.before_due.max(stream.progress.dealt_with),
             false => expected,
@@ -201,7 +202,7 @@ impl Streams {
     /// Records that the host has applied its assignment of this generation. Returns that of the last message to it,
     /// or `None` if it has no stream.
     pub(super) fn applied(&self, node: NodeId, generation: LogIndex) -> Option<LogIndex> {
-        let mut streams = lock(&self.newest);
+        let mut streams = self.newest.lock();
         let stream = streams.get_mut(&node)?;
         stream.progress.acknowledged = generation;
         Some(stream.progress.last_message)
@@ -209,13 +210,13 @@ impl Streams {
 
     /// Returns the hosts that have not caught up with the current state.
     pub(super) fn behind(&self) -> Behind {
-        let streams = lock(&self.newest);
+        let streams = self.newest.lock();
         Behind(streams.iter().map(|(node, stream)| (*node, Step::DealWith(stream.progress.due))).collect())
     }
 
     /// Whether all these hosts have caught up by now. Later states and disconnected hosts are ignored.
     pub(super) fn have_caught_up(&self, behind: &mut Behind) -> bool {
-        let streams = lock(&self.newest);
+        let streams = self.newest.lock();
         behind.0.retain(|node, step| {
             let Some(Progress { dealt_with, sent, acknowledged, .. }) = streams.get(node).map(|s| s.progress) else {
                 return false;
@@ -236,7 +237,7 @@ impl Stream {
     /// Records that the stream has sent what this state changes for the host, if anything. With `acknowledge`, the host
     /// has to confirm that it has applied the change.
     pub(super) fn dealt_with(&self, state: LogIndex, acknowledge: bool) {
-        if let Some(stream) = lock(&self.newest).get_mut(&self.node).filter(|stream| stream.number == self.number) {
+        if let Some(stream) = self.newest.lock().get_mut(&self.node).filter(|stream| stream.number == self.number) {
             stream.progress.dealt_with = state;
             if acknowledge {
                 stream.progress.sent = state;
@@ -247,7 +248,7 @@ impl Stream {
     /// Like [`Self::dealt_with`], for a state that has caused a message.
     pub(super) fn sent(&self, state: LogIndex, acknowledge: bool) {
         self.dealt_with(state, acknowledge);
-        if let Some(stream) = lock(&self.newest).get_mut(&self.node).filter(|stream| stream.number == self.number) {
+        if let Some(stream) = self.newest.lock().get_mut(&self.node).filter(|stream| stream.number == self.number) {
             stream.progress.last_message = state;
         }
     }
@@ -273,15 +274,11 @@ impl Stream {
 
 impl Drop for Stream {
     fn drop(&mut self) {
-        let mut newest = lock(&self.newest);
+        let mut newest = self.newest.lock();
         if newest.get(&self.node).is_some_and(|newest| newest.number == self.number) {
             newest.remove(&self.node);
         }
     }
-}
-
-fn lock<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
-    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -302,9 +299,9 @@ mod tests {
         assert!(other.ended().now_or_never().is_none());
         // Dropping the old stream does not remove the newer one.
         drop(first);
-        assert_eq!(lock(&streams.newest).len(), 2);
+        assert_eq!(streams.newest.lock().len(), 2);
         drop((second, other));
-        assert!(lock(&streams.newest).is_empty());
+        assert!(streams.newest.lock().is_empty());
     }
 
     #[tokio::test]

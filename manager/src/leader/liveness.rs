@@ -140,9 +140,9 @@ async fn watch<P: Future<Output = bool>>(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use parking_lot::Mutex;
     use shoal_common::{LogIndex, Mtu, NodeId, node::NodeDescription, service::Amount};
     use shoal_state::{ClusterSettings, Proposal};
-    use std::sync::Mutex;
 
     fn state() -> State {
         let settings = ClusterSettings {
@@ -194,7 +194,7 @@ mod tests {
         let (_states, seen) = watch::channel(Arc::new(state()));
         let proposed = Mutex::new(0);
         let proposals = |_| {
-            *proposed.lock().unwrap() += 1;
+            *proposed.lock() += 1;
             std::future::pending()
         };
         let agent = async {
@@ -209,7 +209,7 @@ mod tests {
             () = agent => {}
         }
         // The loop has proposed that the node is ready, and waits for the result.
-        assert_eq!(*proposed.lock().unwrap(), 1);
+        assert_eq!(*proposed.lock(), 1);
     }
 
     #[tokio::test(start_paused = true)]
@@ -218,12 +218,12 @@ mod tests {
         let (_states, seen) = watch::channel(Arc::new(state()));
         let proposed = Mutex::new(0);
         let proposals = |_| {
-            *proposed.lock().unwrap() += 1;
+            *proposed.lock() += 1;
             std::future::ready(false)
         };
         heard.tell(node);
         let watching = tokio::time::timeout(Duration::from_secs(2), watch(seen, &heard, proposals));
         assert!(watching.await.is_err());
-        assert!(*proposed.lock().unwrap() > 3);
+        assert!(*proposed.lock() > 3);
     }
 }

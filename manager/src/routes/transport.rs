@@ -2,16 +2,13 @@
 
 use http_body_util::BodyExt as _;
 use instant_acme::{BodyWrapper, BytesResponse, Error, HttpClient, Problem};
+use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use reqwest::{Client, Method, StatusCode, header::RETRY_AFTER};
 use rustls::RootCertStore;
 use shoal_common::{Timestamp, chain};
-use shoal_rt::{clock, mutex::lock};
-use std::{
-    pin::Pin,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use shoal_rt::clock;
+use std::{pin::Pin, sync::Arc, time::Duration};
 use tonic::codegen::http::{Request, Response};
 
 use crate::outbound;
@@ -37,7 +34,7 @@ impl Transport {
 
     /// Until when the CA has last asked to be left alone.
     pub(super) fn retry_after(&self) -> Option<Timestamp> {
-        *lock(&self.retry_after)
+        *self.retry_after.lock()
     }
 
     async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<Response<Bytes>, String> {
@@ -49,7 +46,7 @@ impl Transport {
         (*response.status_mut(), *response.headers_mut()) = (answer.status(), answer.headers().clone());
         let pause = outbound::retry_after(&answer, MAX_RETRY_AFTER);
         if matches!(answer.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
-            *lock(&self.retry_after) = pause.map(|pause| clock::now() + pause);
+            *self.retry_after.lock() = pause.map(|pause| clock::now() + pause);
         }
         // The library adds this number to the present time, which must not overflow.
         response.headers_mut().remove(RETRY_AFTER);

@@ -1,9 +1,10 @@
 //! The backends of published ports and routes. As with the endpoints of networks, all simulated hosts receive the same bytes,
 //! so one applies them for all.
 
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use prost::bytes::Bytes;
@@ -35,7 +36,7 @@ impl Patches {
         if patches.is_empty() {
             return Ok(Rows::new());
         }
-        let mut changes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.0.lock();
         if let Some(same) = changes.iter().rev().find(|it| it.patches == patches && it.old == held.ingress) {
             return Ok(same.changed.clone());
         }

@@ -1,9 +1,10 @@
 //! The endpoints of networks. All simulated hosts of a network receive the same bytes, so one decodes them for all.
 //! Otherwise this program would need more CPU than the managers that it measures.
 
+use parking_lot::Mutex;
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, OnceLock},
 };
 
 use prost::{Message as _, bytes::Bytes};
@@ -80,7 +81,7 @@ impl Changes {
 
     /// Returns the network after this change. The first host computes it while the others wait.
     fn after(&self, old: Option<&Arc<Network>>, bytes: Bytes) -> anyhow::Result<Arc<Network>> {
-        let mut changes = self.endpoints.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut changes = self.endpoints.lock();
         let is_same = |c: &&Change| c.old.as_ref().map(Arc::as_ptr) == old.map(Arc::as_ptr) && c.bytes == bytes;
         if let Some(same) = changes.iter().rev().find(is_same) {
             return Ok(Arc::clone(&same.new));

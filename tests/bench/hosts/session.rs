@@ -1,10 +1,11 @@
 //! A simulated host's session with a manager, with the same calls, timeouts and choice of managers as in
 //! `agent/src/session/mod.rs`. Change both together, or the benchmark measures something that does not exist.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     net::{Ipv4Addr, SocketAddr},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -90,7 +91,7 @@ impl Host {
     }
 
     fn held(&self) -> MutexGuard<'_, Held> {
-        lock(&self.held)
+        self.held.lock()
     }
 
     async fn run(self: Arc<Self>) {
@@ -98,7 +99,7 @@ impl Host {
         let (mut last, mut attempts) = (None, Attempts::default());
         'rounds: loop {
             for (asked, addr) in self.managers(last) {
-                let (this, patience) = (Arc::clone(&self), lock(&tempo).connect_timeout());
+                let (this, patience) = (Arc::clone(&self), tempo.lock().connect_timeout());
                 let connect = async move {
                     let connecting = Arc::clone(&this).connect(Purpose::Heartbeats, asked, addr);
                     Ok((addr, apart::on(&this.common.heartbeats, connecting).await.map_err(|e| e.to_string())?))
@@ -117,14 +118,14 @@ impl Host {
                 let Some(why) = ended else { continue 'rounds };
                 if was_connected {
                     self.common.tally.lost(manager, why);
-                    if lock(&tempo).served(begun.elapsed()) {
-                        let pause = lock(&tempo).session_failed();
+                    if tempo.lock().served(begun.elapsed()) {
+                        let pause = tempo.lock().session_failed();
                         sleep(pause).await;
                         continue 'rounds;
                     }
                 }
             }
-            let pause = lock(&tempo).round_failed();
+            let pause = tempo.lock().round_failed();
             sleep(pause).await;
         }
     }
@@ -204,11 +205,11 @@ impl Host {
             });
             let applied_generation = self.held().generation().0;
             let request = pb::HeartbeatRequest { applied_generation, failed_operations: 0, checkup };
-            let period = lock(&tempo).period();
+            let period = tempo.lock().period();
             let answered = deadline(period * 2, client.send(request)).await;
             self.common.tally.heartbeat(begun.elapsed());
-            lock(&tempo).follow(Duration::from_millis(answered?.period_ms));
-            let next = begun + lock(&tempo).period();
+            tempo.lock().follow(Duration::from_millis(answered?.period_ms));
+            let next = begun + tempo.lock().period();
             let _ = timeout_at(next, self.owes.notified()).await;
         }
     }
@@ -249,10 +250,6 @@ impl Host {
             }
         }
     }
-}
-
-fn lock<T>(value: &Mutex<T>) -> MutexGuard<'_, T> {
-    value.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn deadline<T>(limit: Duration, call: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {

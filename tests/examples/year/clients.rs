@@ -1,5 +1,6 @@
 //! Clients outside the cluster. Through each host, one asks nginx and one writes to each database, without end.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
@@ -9,7 +10,7 @@ use std::{
     ops::Range,
     os::fd::AsFd as _,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::{self, JoinHandle},
@@ -193,7 +194,7 @@ impl Drop for Clients {
 
 impl Shared {
     fn record(&self) -> MutexGuard<'_, Record> {
-        self.record.lock().unwrap_or_else(PoisonError::into_inner)
+        self.record.lock()
     }
 
     /// Moves the calling thread to the switch for good.

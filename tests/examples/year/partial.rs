@@ -1,6 +1,7 @@
 //! Failures that are milder than a power cut, and must not keep clients waiting for longer than one. Each has a new lab with the
 //! default timers, and clients that ask from before the fault until they have been answered steadily.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     fs::File,
     io::{Read as _, Write as _},
@@ -8,7 +9,7 @@ use std::{
     os::fd::AsFd as _,
     path::Path,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     thread::{self, JoinHandle},
@@ -209,7 +210,7 @@ struct Shared {
 
 impl Shared {
     fn last_failure(&self) -> MutexGuard<'_, Option<(Instant, String)>> {
-        self.last_failure.lock().unwrap_or_else(PoisonError::into_inner)
+        self.last_failure.lock()
     }
 }
 

@@ -1,9 +1,10 @@
 //! Clients that create and remove networks during a fault. Each request has its own id.
 
+use parking_lot::Mutex;
 use std::{
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::{Duration, Instant},
@@ -63,7 +64,7 @@ impl Load {
 
     /// The number of writes that have been acknowledged.
     pub fn acknowledged(&self) -> usize {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner).acknowledged.len()
+        self.history.lock().acknowledged.len()
     }
 
     /// Lets every client finish its current request, and returns what they did.
@@ -75,7 +76,7 @@ impl Load {
             }
             anyhow::Ok(())
         })?;
-        Ok(std::mem::take(&mut *self.history.lock().unwrap_or_else(PoisonError::into_inner)))
+        Ok(std::mem::take(&mut *self.history.lock()))
     }
 }
 
@@ -183,8 +184,8 @@ impl Client {
         }
     }
 
-    fn history(&self) -> std::sync::MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+    fn history(&self) -> parking_lot::MutexGuard<'_, History> {
+        self.history.lock()
     }
 }
 

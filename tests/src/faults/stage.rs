@@ -1,12 +1,13 @@
 //! The cluster on which faults are tried: three managers with their own disks, and two workers whose containers connect
 //! to each other.
 
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Child, Command, Stdio},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
@@ -182,7 +183,7 @@ impl Stage {
     /// The longest time in this window without a successful connection.
     pub fn longest_outage(&self, from: Instant, to: Instant) -> Duration {
         self.traffic.as_ref().map_or(Duration::ZERO, |traffic| {
-            let moments = traffic.answered.lock().unwrap_or_else(PoisonError::into_inner);
+            let moments = traffic.answered.lock();
             longest_gap(moments.iter().copied(), from, to)
         })
     }
@@ -219,7 +220,7 @@ impl Traffic {
         let seen = Arc::clone(&answered);
         thread::spawn(move || {
             for _ in lines.map_while(Result::ok) {
-                seen.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now());
+                seen.lock().push(Instant::now());
             }
         });
         Ok(Self { child, answered })

@@ -150,12 +150,12 @@ async fn without_upstream_servers_the_reply_is_servfail() {
 #[derive(Debug)]
 struct Failing {
     refuses: bool,
-    attempts: std::sync::Mutex<Vec<Instant>>,
+    attempts: parking_lot::Mutex<Vec<Instant>>,
 }
 
 impl Way for Failing {
     fn udp(&self, _: SocketAddr) -> BoxFuture<'_, io::Result<UdpSocket>> {
-        self.attempts.lock().unwrap().push(Instant::now());
+        self.attempts.lock().push(Instant::now());
         if self.refuses { async { Err(io::ErrorKind::ConnectionRefused.into()) }.boxed() } else { pending().boxed() }
     }
 
@@ -172,7 +172,7 @@ async fn only_a_silent_server_delays_the_next_and_servfail_comes_before_libc_giv
         let (way, begun) = (Failing { refuses, attempts: Default::default() }, Instant::now());
         let reply = super::forward(&query().to_vec().unwrap(), Transport::Udp, &servers, &way, &share(), None).await;
         assert_eq!(Message::from_vec(&reply.unwrap()).unwrap().response_code, ResponseCode::ServFail);
-        assert_eq!(way.attempts.into_inner().unwrap(), [begun, begun + delay, begun + delay * 2]);
+        assert_eq!(way.attempts.into_inner(), [begun, begun + delay, begun + delay * 2]);
         assert!(begun.elapsed() < Duration::from_secs(5));
     }
 }

@@ -3,7 +3,7 @@
 //! A layer is downloaded to disk, and unpacked only when its digest is right. Meanwhile others are downloaded.
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use shoal_rt::{mutex::lock, tasks};
+use shoal_rt::tasks;
 use std::{
     collections::BTreeMap,
     sync::{
@@ -47,7 +47,7 @@ pub(super) async fn fetch(
         blob.sha256().map_err(Failure::permanent)?;
         announced(blob, "layer", BLOB_MAX_BYTES)?;
     }
-    *lock(&meter.0) = missing.iter().map(|(diff_id, blob)| (diff_id.clone(), (blob.size, Arc::default()))).collect();
+    *meter.0.lock() = missing.iter().map(|(diff_id, blob)| (diff_id.clone(), (blob.size, Arc::default()))).collect();
     images.request_space(missing.values().map(|blob| blob.size).sum()).await;
     // The largest layer starts first, so that it does not run alone at the end.
     let mut missing: Vec<_> = missing.into_iter().collect();
@@ -59,7 +59,7 @@ pub(super) async fn fetch(
             let (download, added) = images.pulls().layers.flights.join(&diff_id, own, |own| {
                 add(images.clone(), Arc::clone(remote), blob.clone(), diff_id.clone(), Arc::clone(&own.done_bytes))
             });
-            lock(&meter.0).insert(diff_id.clone(), (blob.size, Arc::clone(&download.done_bytes)));
+            meter.0.lock().insert(diff_id.clone(), (blob.size, Arc::clone(&download.done_bytes)));
             match added.await {
                 Err(_) if download.source != source => {}
                 added => return added,
@@ -69,7 +69,7 @@ pub(super) async fn fetch(
     let fetched = stream::iter(missing.clone()).map(Ok).try_for_each_concurrent(LAYERS_AT_ONCE, one).await;
     // After a permanent failure, such as a full disk, unfinished downloads would only take up space.
     if fetched.as_ref().is_err_and(|failure| !failure.is_transient()) {
-        lock(&images.pulls().layers.partials).retain(|digest, _| missing.iter().all(|(_, own)| own.digest != *digest));
+        images.pulls().layers.partials.lock().retain(|digest, _| missing.iter().all(|(_, own)| own.digest != *digest));
     }
     fetched
 }
@@ -86,7 +86,7 @@ async fn add(
         return Ok(());
     }
     let Layers { unpacking, partials, .. } = &images.pulls().layers;
-    let kept = lock(partials).remove(&blob.digest);
+    let kept = partials.lock().remove(&blob.digest);
     let mut unfinished = Unfinished { digest: &blob.digest, spool: None, partials };
     let spool = unfinished.spool.insert(match kept {
         Some((_, spool)) => spool,
@@ -113,7 +113,7 @@ struct Unfinished<'a> {
 impl Drop for Unfinished<'_> {
     fn drop(&mut self) {
         let Some(spool) = self.spool.take().filter(|spool| spool.len() > 0) else { return };
-        let mut partials = lock(self.partials);
+        let mut partials = self.partials.lock();
         if partials.len() >= PARTIALS_MAX || tokio::runtime::Handle::try_current().is_err() {
             return;
         }
@@ -122,7 +122,7 @@ impl Drop for Unfinished<'_> {
         tasks::detached("the end of an unfinished download", async move {
             tokio::time::sleep_until(until).await;
             if let Some(partials) = later.upgrade() {
-                lock(&partials).retain(|_, (own, _)| *own > until);
+                partials.lock().retain(|_, (own, _)| *own > until);
             }
         });
     }

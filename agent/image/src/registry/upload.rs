@@ -7,7 +7,6 @@ use shoal_common::{
     Platform, Reference, Timestamp,
     upload::{Blob, CONFIG_MAX_BYTES, Digest, PACKED_MAX_BYTES, Variant},
 };
-use shoal_rt::mutex::lock;
 use std::{
     collections::BTreeMap,
     fs,
@@ -82,7 +81,7 @@ pub(super) async fn pull(
     let missing = variant.layers.iter().filter(|layer| !images.has_layer(&layer.digest.to_string()));
     let missing: BTreeMap<Digest, (Blob, Arc<AtomicU64>)> =
         missing.map(|it| (it.digest, (*it, Arc::default()))).collect();
-    *lock(&meter.0) =
+    *meter.0.lock() =
         missing.values().map(|(it, done)| (it.digest.to_string(), (it.bytes, Arc::clone(done)))).collect();
     images.request_space(missing.values().map(|(layer, _)| layer.bytes).sum()).await;
     let (store, from) = (&images, &upload);

@@ -1,9 +1,8 @@
 //! Decides when a request is retried.
 
-use shoal_rt::mutex::lock;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
-    sync::Mutex,
     time::{Duration, SystemTime},
 };
 use tokio::time::{Instant, sleep_until};
@@ -54,7 +53,7 @@ pub(super) type Account = (String, Option<String>);
 
 impl Backoffs {
     pub(super) fn back_off(&self, account: Account, pause: Duration, why: &Failure) {
-        let (mut backoffs, now) = (lock(&self.0), Instant::now());
+        let (mut backoffs, now) = (self.0.lock(), Instant::now());
         backoffs.retain(|_, (until, _)| *until > now);
         if backoffs.get(&account).is_none_or(|(until, _)| *until < now + pause) {
             backoffs.insert(account, (now + pause, why.clone()));
@@ -62,12 +61,12 @@ impl Backoffs {
     }
 
     pub(super) fn is_backing_off(&self, account: &Account) -> bool {
-        lock(&self.0).get(account).is_some_and(|(until, _)| *until > Instant::now())
+        self.0.lock().get(account).is_some_and(|(until, _)| *until > Instant::now())
     }
 
     /// Waits until the registry may be asked again. Fails with its last refusal if the wait would be too long.
     pub(super) async fn wait(&self, account: &Account) -> Result<(), Failure> {
-        let Some((until, why)) = lock(&self.0).get(account).cloned() else { return Ok(()) };
+        let Some((until, why)) = self.0.lock().get(account).cloned() else { return Ok(()) };
         let left = until.saturating_duration_since(Instant::now());
         if left > WAIT_MAX {
             return Err(Failure::new(

@@ -6,12 +6,8 @@ use futures::{
     FutureExt as _,
     future::{BoxFuture, Shared, WeakShared},
 };
-use shoal_rt::mutex::lock;
-use std::{
-    collections::BTreeMap,
-    fmt,
-    sync::{Arc, Mutex},
-};
+use parking_lot::Mutex;
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// The running work, by name. `S` is the state that a piece of work shows while it runs, and `T` is its result.
 pub(crate) struct Flights<S, T>(Mutex<BTreeMap<String, Flight<S, T>>>);
@@ -29,7 +25,7 @@ impl<S, T: Clone> Flights<S, T> {
         state: S,
         start: impl FnOnce(Arc<S>) -> F,
     ) -> (Arc<S>, Shared<BoxFuture<'static, T>>) {
-        let mut flights = lock(&self.0);
+        let mut flights = self.0.lock();
         flights.retain(|_, flight| flight.running().is_some());
         if let Some(joined) = flights.get(name).and_then(Flight::running) {
             return joined;
@@ -42,7 +38,7 @@ impl<S, T: Clone> Flights<S, T> {
     }
 
     pub(crate) fn state(&self, name: &str) -> Option<Arc<S>> {
-        lock(&self.0).get(name).and_then(Flight::running).map(|(state, _)| state)
+        self.0.lock().get(name).and_then(Flight::running).map(|(state, _)| state)
     }
 }
 
@@ -61,7 +57,7 @@ impl<S, T> Default for Flights<S, T> {
 
 impl<S, T> fmt::Debug for Flights<S, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_set().entries(lock(&self.0).keys()).finish()
+        f.debug_set().entries(self.0.lock().keys()).finish()
     }
 }
 

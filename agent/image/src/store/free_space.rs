@@ -1,8 +1,7 @@
 //! Lets pulls ask for disk space. The store does not know which images the cluster needs, so the agent's garbage
 //! collector frees the space.
 
-use shoal_rt::mutex::lock;
-use std::sync::Mutex;
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Images;
@@ -26,7 +25,7 @@ pub(crate) struct SpaceRequests(Mutex<Option<mpsc::Sender<SpaceRequest>>>);
 
 impl SpaceRequests {
     fn collector(&self) -> Option<mpsc::Sender<SpaceRequest>> {
-        lock(&self.0).clone()
+        self.0.lock().clone()
     }
 
     /// Tells the collector that the disk is fuller than it was.
@@ -42,7 +41,7 @@ impl Images {
     /// From now on, pulls send their requests here.
     pub fn space_requests(&self) -> mpsc::Receiver<SpaceRequest> {
         let (collector, requests) = mpsc::channel(REQUESTS);
-        *lock(&self.space_queue().0) = Some(collector);
+        *self.space_queue().0.lock() = Some(collector);
         requests
     }
 

@@ -3,13 +3,13 @@
 //! On disk: the files `pulled/ID` and `loaded/ID`. An image may have both. The modification time of `pulled/ID` is the image's
 //! last use. That file holds `REPOSITORY@DIGEST` of the last pull, or nothing.
 
+use parking_lot::Mutex;
 use shoal_common::Reference;
-use shoal_rt::{durable, mutex::lock};
+use shoal_rt::durable;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
     path::{Path, PathBuf},
-    sync::Mutex,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
@@ -65,7 +65,7 @@ impl Provenance {
                     // An earlier release has loaded the image without marking it.
                     self.mark_loaded(id)?;
                 }
-                let mut fresh = lock(&self.fresh);
+                let mut fresh = self.fresh.lock();
                 fresh.retain(|_, since| since.elapsed() < FRESH_FOR);
                 fresh.insert(id.to_owned(), Instant::now());
                 fs::write(&mark, "").map_err(Error::file("write", mark))
@@ -75,7 +75,7 @@ impl Provenance {
 
     /// Records that a container has used the image until now.
     pub(crate) fn note_used(&self, id: &str) {
-        lock(&self.fresh).remove(id);
+        self.fresh.lock().remove(id);
         // A loaded image has no such file. Any other failure only lets the image be collected earlier than others.
         let _ = File::open(self.pulled_mark(id)).and_then(|mark| mark.set_modified(SystemTime::now()));
     }
@@ -100,7 +100,7 @@ impl Provenance {
     }
 
     pub(crate) fn is_fresh(&self, id: &str) -> bool {
-        lock(&self.fresh).get(id).is_some_and(|since| since.elapsed() < FRESH_FOR)
+        self.fresh.lock().get(id).is_some_and(|since| since.elapsed() < FRESH_FOR)
     }
 
     /// When a pulled image was last pulled or used. For other images, this is 0.

@@ -1,12 +1,12 @@
 //! The state of the pulls that are under way into one store. `registry` runs them.
 
+use parking_lot::Mutex;
 use shoal_common::Reference;
-use shoal_rt::mutex::lock;
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex,
+        Arc,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -36,7 +36,7 @@ pub(crate) struct Meter(pub(crate) Mutex<BTreeMap<String, (u64, Arc<AtomicU64>)>
 
 impl Meter {
     pub(crate) fn read(&self) -> Progress {
-        lock(&self.0).values().fold(Progress::default(), |sum, (size, done)| Progress {
+        self.0.lock().values().fold(Progress::default(), |sum, (size, done)| Progress {
             done_bytes: sum.done_bytes + done.load(Ordering::Relaxed).min(*size),
             total_bytes: sum.total_bytes + size,
         })
@@ -96,11 +96,11 @@ impl Pulls {
     }
 
     pub(crate) fn registries(&self) -> Registries {
-        lock(&self.registries).clone()
+        self.registries.lock().clone()
     }
 
     pub(crate) async fn find_upload(&self, image: &Reference) -> Lookup {
-        let uploads = lock(&self.uploads).clone();
+        let uploads = self.uploads.lock().clone();
         uploads.find(image).await
     }
 

@@ -1,6 +1,5 @@
 //! Removes images: first their names, then the files that no name and no container needs.
 
-use shoal_rt::mutex::lock;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
@@ -45,7 +44,7 @@ impl Images {
         let gone = || Error::NoSuchImage(reference.to_owned());
         let image = self.resolve(reference)?.ok_or_else(gone)?;
         {
-            let _writing = lock(&self.0.writing);
+            let _writing = self.0.writing.lock();
             self.use_spare();
             let mut tags = self.tags();
             let mut next = tags.clone();
@@ -74,7 +73,7 @@ impl Images {
     ) -> Result<(Vec<String>, Swept), Error> {
         let mut removed = Vec::new();
         {
-            let _writing = lock(&self.0.writing);
+            let _writing = self.0.writing.lock();
             self.use_spare();
             let mut tags = self.tags();
             let needed: BTreeSet<&str> = needed().iter().filter_map(|r| Some(tags.resolve(r)?.as_str())).collect();
@@ -98,7 +97,7 @@ impl Images {
 
     /// Moves aside all images that have no name and no container. Their names were removed, or given to other images.
     pub fn sweep(&self, used: &BTreeMap<String, String>) -> Result<Swept, Error> {
-        let pins = lock(&self.0.writing);
+        let pins = self.0.writing.lock();
         self.use_spare();
         let swept = Swept { files: self.tmp()?, _spare: Spare(self.0.dir.join(SPARE)) };
         let tags = self.tags();
@@ -131,7 +130,7 @@ impl Images {
                 aside(dir, &|id| ImageId::parse(id).is_some() && !ids.contains(id))?;
             }
             aside(&self.layers_dir(), &|layer| is_layer_name(layer) && !layers.contains(layer) && !pins.has(layer))?;
-            lock(&self.0.layer_bytes).retain(|layer, _| layers.contains(layer));
+            self.0.layer_bytes.lock().retain(|layer, _| layers.contains(layer));
         }
         Ok(swept)
     }

@@ -8,13 +8,13 @@ use hyper::{
     body::{Frame, SizeHint},
     header::CONTENT_TYPE,
 };
-use shoal_rt::mutex::lock;
+use parking_lot::Mutex;
 use std::{
     collections::VecDeque,
     future::poll_fn,
     io,
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::Arc,
     task::{Context, Poll, Waker, ready},
     time::Duration,
 };
@@ -108,7 +108,7 @@ impl ReadAhead {
     }
 
     fn poll_oldest(&mut self, cx: &mut Context<'_>) -> Poll<Part> {
-        let mut queue = lock(&self.buffer.queue);
+        let mut queue = self.buffer.queue.lock();
         queue.client = Some(cx.waker().clone());
         if let Some(source) = &mut queue.source {
             return source.poll_frame(cx);
@@ -130,10 +130,10 @@ impl ReadAhead {
 impl Buffer {
     async fn fill(self: Arc<Self>, spool: Spool) {
         sleep(BEGIN_AFTER).await;
-        while !lock(&self.queue).charge.account.has_plenty() {
+        while !self.queue.lock().charge.account.has_plenty() {
             sleep(BEGIN_AFTER).await;
         }
-        let Some(mut source) = lock(&self.queue).source.take() else { return };
+        let Some(mut source) = self.queue.lock().source.take() else { return };
         while self.push(poll_fn(|cx| source.poll_frame(cx)).await) {
             while self.is_full() {
                 tokio::select! {
@@ -147,7 +147,7 @@ impl Buffer {
 
     /// Returns whether more may follow.
     fn push(&self, part: Part) -> bool {
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         match part.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
             Some(data) => queue.newest.extend_from_slice(data),
             None => (queue.end, queue.lease) = (Some(part), None),
@@ -158,15 +158,15 @@ impl Buffer {
     }
 
     fn is_full(&self) -> bool {
-        lock(&self.queue).newest.len() >= BLOCK_BYTES
+        self.queue.lock().newest.len() >= BLOCK_BYTES
     }
 
     /// Moves one block to the disk, unless the client takes it first. If the spool has no room, it only waits.
     async fn store(&self, spool: &Spool) {
         let written =
-            spool.write(self.visitor, || lock(&self.queue).newest.get(..BLOCK_BYTES).map(<[u8]>::to_vec)).await;
+            spool.write(self.visitor, || self.queue.lock().newest.get(..BLOCK_BYTES).map(<[u8]>::to_vec)).await;
         let Some(block) = written else { return sleep(RETRY_PAUSE).await };
-        let mut queue = lock(&self.queue);
+        let mut queue = self.queue.lock();
         if !queue.newest.is_empty() {
             queue.newest.drain(..BLOCK_BYTES);
             queue.stored.push_back(block);

@@ -1,12 +1,12 @@
 //! Freezes the containers of a snapshot. A thread of its own thaws them, and ends the process, if the daemon goes away or
 //! the time is up. It does so even while the copy hangs in the kernel.
 
+use parking_lot::Mutex;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde::{Deserialize, Serialize};
-use shoal_rt::mutex::lock;
 use std::{
     io, process,
-    sync::{Arc, Mutex, mpsc},
+    sync::{Arc, mpsc},
     thread,
     time::Duration,
 };
@@ -53,7 +53,7 @@ impl Freezer {
                 let limit = Timespec::try_from(limit).ok();
                 ask.send(cgroups).is_ok() && poll(&mut [PollFd::new(&stdin, PollFlags::IN)], limit.as_ref()) == Ok(0)
             });
-            let frozen = lock(&own);
+            let frozen = own.lock();
             frozen.thaw();
             if is_late {
                 on_timeout();
@@ -71,7 +71,7 @@ impl Freezer {
     /// Returns when all processes have stopped.
     pub(super) fn freeze(&self, cgroups: &Cgroups) -> io::Result<()> {
         loop {
-            let mut frozen = lock(&self.frozen);
+            let mut frozen = self.frozen.lock();
             frozen.running.clone_from(&cgroups.running);
             // On cgroup v1, a freeze may miss a process that forks, and has to be repeated.
             for it in cgroups.running.iter().filter(|it| !cgroup::has_stopped(it)) {
@@ -89,6 +89,6 @@ impl Freezer {
     }
 
     pub(super) fn thaw(&self) {
-        std::mem::take(&mut *lock(&self.frozen)).thaw();
+        std::mem::take(&mut *self.frozen.lock()).thaw();
     }
 }

@@ -1,7 +1,6 @@
 //! Adopts what an earlier daemon left: containers that are running, have ended, were being removed, or are unreadable.
 
 use shoal_common::chain;
-use shoal_rt::mutex::lock;
 use std::{fs, io::ErrorKind, path::PathBuf, sync::Arc};
 
 use super::{Entry, Runtime, remove_all, used};
@@ -16,7 +15,7 @@ use crate::{
 impl Runtime {
     /// Reads all containers from disk. An unreadable one does not prevent the others from being adopted.
     pub(super) fn adopt(&self) -> Result<(), Error> {
-        *lock(&self.0.set_aside) = aside::containers(&self.set_aside_dir())?;
+        *self.0.set_aside.lock() = aside::containers(&self.set_aside_dir())?;
         let root = self.0.config.data_dir.join("containers");
         for entry in fs::read_dir(&root).map_err(Error::file("read", &root))? {
             let dir = Dir(entry.map_err(Error::file("read", &root))?.path());
@@ -90,7 +89,7 @@ impl Runtime {
         }
         cgroup::remove(&self.cgroup(&id))?;
         let set_aside = aside::container(&self.set_aside_dir(), dir.path(), why)?;
-        lock(&self.0.set_aside).insert(id, set_aside);
+        self.0.set_aside.lock().insert(id, set_aside);
         Ok(())
     }
 

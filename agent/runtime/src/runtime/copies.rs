@@ -1,7 +1,6 @@
 //! The writable copies of sent files in this host's volumes.
 
 use shoal_common::{copy::Merge, path_volume};
-use shoal_rt::mutex::lock;
 use std::{
     io,
     path::{Path, PathBuf},
@@ -31,7 +30,7 @@ impl Runtime {
     ) -> Result<bool, Error> {
         let (this, name) = (self.clone(), volume.to_owned());
         // Like the start of a container, a merge makes a snapshot or an export that is under way begin again.
-        let count = move || *lock(&this.0.mounted).entry(name.clone()).or_default() += 1;
+        let count = move || *this.0.mounted.lock().entry(name.clone()).or_default() += 1;
         self.in_copy("merge sent files into", volume, move |copied| {
             count();
             let merged = copied.merge(&merge, &from, &is_current);

@@ -12,7 +12,7 @@ use shoal_common::{
     service::VolumeName,
     snapshot::Snapshot,
 };
-use shoal_rt::{json, mutex::lock};
+use shoal_rt::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File},
@@ -160,7 +160,7 @@ impl Runtime {
                 let is_open = order.is_some_and(|order| orders.contains(&LogIndex(order)));
                 if is_needed || is_open { Ok(()) } else { remove_all(&path) }
             }));
-            *lock(&this.0.rename_failures) = failures.iter().map(|(name, why)| (name.clone(), chain(why))).collect();
+            *this.0.rename_failures.lock() = failures.iter().map(|(name, why)| (name.clone(), chain(why))).collect();
             failures.into_values().map(Err).chain(cleaned).collect()
         })
         .await
@@ -168,7 +168,7 @@ impl Runtime {
 
     /// Why volumes have not got their names after a restore, by the names that they have or should get.
     pub fn rename_failures(&self) -> BTreeMap<String, String> {
-        lock(&self.0.rename_failures).clone()
+        self.0.rename_failures.lock().clone()
     }
 
     /// Turns the directories of one fetched snapshot into volumes. Returns whether any still waits for its name.

@@ -2,7 +2,7 @@
 
 use shoal_common::{Timestamp, data::VolumeInstances};
 use shoal_image::{Space, usage};
-use shoal_rt::{json, mutex};
+use shoal_rt::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File, TryLockError},
@@ -99,7 +99,7 @@ impl Runtime {
                 self.check_instances(volumes).await?;
                 let path = dir.join(VOLUMES);
                 let bytes = blocking("measure a mirror", move || Ok(usage::disk_bytes(&path))).await?;
-                mutex::lock(&self.0.snapshot_bytes).insert(slot.to_owned(), bytes);
+                self.0.snapshot_bytes.lock().insert(slot.to_owned(), bytes);
                 Ok(Mirror { path: dir.join(VOLUMES), time: Timestamp(time_ms), pause, lock })
             }
             _ => Err(Error::MirrorDisturbed),
@@ -108,7 +108,7 @@ impl Runtime {
 
     /// For each of these slots that this daemon has mirrored, the space that its files took then. Other slots are forgotten.
     pub fn snapshot_bytes(&self, slots: &BTreeSet<String>) -> BTreeMap<String, u64> {
-        let mut all = mutex::lock(&self.0.snapshot_bytes);
+        let mut all = self.0.snapshot_bytes.lock();
         all.retain(|slot, _| slots.contains(slot));
         all.clone()
     }

@@ -2,7 +2,6 @@
 
 use shoal_common::{data::VolumeInstanceId, name::Labels, service::VolumeOptions};
 use shoal_image::ids::Ids;
-use shoal_rt::mutex::lock;
 use std::{
     collections::BTreeMap,
     io::{Read, Write},
@@ -30,7 +29,7 @@ pub enum Export {
 impl Runtime {
     /// What is recorded about each volume. It includes a container's volumes by the time that container has started.
     pub fn known_volumes(&self) -> watch::Receiver<Arc<Volumes>> {
-        lock(&self.0.volumes).subscribe()
+        self.0.volumes.lock().subscribe()
     }
 
     /// Where a volume of this name is, or will be.
@@ -82,7 +81,7 @@ impl Runtime {
                 return Err(Error::VolumeWritten { volume, users });
             }
             if export == Export::Move {
-                lock(&this.0.moving).insert(volume.clone(), mounts);
+                this.0.moving.lock().insert(volume.clone(), mounts);
             }
             let is_consistent = || export == Export::Forced || this.mounts_of(&volume) == mounts;
             volumes::export(&path, to, is_consistent).map_err(|source| Error::Export { volume, source })
@@ -163,7 +162,7 @@ impl Runtime {
                     return Err(Error::VolumeInUse { volume: name, users });
                 }
                 let mounts = this.mounts_of(&name);
-                if is_moved && lock(&this.0.moving).get(&name) != Some(&mounts) {
+                if is_moved && this.0.moving.lock().get(&name) != Some(&mounts) {
                     return Err(Error::VolumeChanged(name));
                 }
                 this.with_volumes(|known| {
@@ -173,8 +172,8 @@ impl Runtime {
                             .removed_instances
                             .send_modify(|all| volumes::note_removed(&this.volumes_dir(), all, copy));
                     }
-                    lock(&this.0.mounted).remove(&name);
-                    lock(&this.0.moving).remove(&name);
+                    this.0.mounted.lock().remove(&name);
+                    this.0.moving.lock().remove(&name);
                     Ok(aside)
                 })?
             };
@@ -185,7 +184,7 @@ impl Runtime {
     }
 
     pub(super) fn mounts_of(&self, volume: &str) -> u64 {
-        lock(&self.0.mounted).get(volume).copied().unwrap_or_default()
+        self.0.mounted.lock().get(volume).copied().unwrap_or_default()
     }
 
     /// The containers that run with this volume, or are being started again.
@@ -194,7 +193,7 @@ impl Runtime {
     }
 
     pub(super) fn count_mounts(&self, record: &Record) {
-        let mut mounted = lock(&self.0.mounted);
+        let mut mounted = self.0.mounted.lock();
         mounts::volumes(record).into_iter().for_each(|volume| *mounted.entry(volume).or_default() += 1);
     }
 
@@ -227,7 +226,7 @@ impl Runtime {
 
     /// Creates or removes volumes, one caller at a time.
     pub(super) fn with_volumes<T>(&self, change: impl FnOnce(&mut Volumes) -> Result<T, Error>) -> Result<T, Error> {
-        let known = lock(&self.0.volumes);
+        let known = self.0.volumes.lock();
         let mut next = Volumes::clone(&known.borrow());
         let changed = change(&mut next);
         known.send_if_modified(|known| {

@@ -3,14 +3,13 @@
 //!
 //! The daemon loads the profile and notes it in the container's record. Each new process of the container enters it.
 
+use parking_lot::Mutex;
 use rustix::fs::{Mode, OFlags, PROC_SUPER_MAGIC, ResolveFlags, fstatfs, openat2};
-use shoal_rt::mutex::lock;
 use std::{
     fs::{self, File},
     io::{self, Write as _},
     path::Path,
     process::{Command, Stdio},
-    sync::Mutex,
 };
 
 const NAME: &str = "shoal-default";
@@ -46,7 +45,7 @@ pub(crate) fn choose(wanted: Option<&str>, privileged: bool) -> Result<Option<St
 
 /// Loads our profile, unless this process has done so and the kernel still has it. Returns whether the kernel has it.
 fn provide() -> bool {
-    let mut could_load = lock(&COULD_LOAD);
+    let mut could_load = COULD_LOAD.lock();
     if *could_load == Some(true) && is_loaded(NAME) {
         return true;
     }

@@ -1,11 +1,12 @@
 //! Proxies what reaches a published port's socket, because the kernel cannot translate it ([`shoal_plan::listen`]).
 
+use parking_lot::Mutex;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::{Arc, Mutex, PoisonError, Weak},
+    sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{
@@ -118,14 +119,14 @@ pub(super) async fn udp(socket: UdpSocket, to: watch::Receiver<Vec<SocketAddr>>)
             }
         };
         // If the port no longer leads to the client's server, choose another one.
-        let known = lock(&clients).get(&client).filter(|server| turns.lead_to(server)).cloned();
+        let known = clients.lock().get(&client).filter(|server| turns.lead_to(server)).cloned();
         let server = match known {
             Some(server) => server,
             None => match turns.next().first() {
-                Some(to) if lock(&clients).len() < MAX_CLIENTS => match connected(*to).await {
+                Some(to) if clients.lock().len() < MAX_CLIENTS => match connected(*to).await {
                     Ok(server) => {
                         let server = Arc::new(server);
-                        lock(&clients).insert(client, Arc::clone(&server));
+                        clients.lock().insert(client, Arc::clone(&server));
                         let answers =
                             answers(Arc::downgrade(&socket), Arc::clone(&server), client, Arc::clone(&clients));
                         tokio::spawn(answers);
@@ -141,7 +142,7 @@ pub(super) async fn udp(socket: UdpSocket, to: watch::Receiver<Vec<SocketAddr>>)
         };
         if let Err(error) = server.send(&datagram[..length]).await {
             tracing::trace!(%error, "cannot pass a datagram on");
-            lock(&clients).remove(&client);
+            clients.lock().remove(&client);
         }
     }
 }
@@ -163,13 +164,9 @@ async fn answers(socket: Weak<UdpSocket>, server: Arc<UdpSocket>, client: Client
             tracing::trace!(?client, %error, "cannot pass an answer on");
         }
     }
-    let mut clients = lock(&clients);
+    let mut clients = clients.lock();
     // The client may have another server by now.
     if clients.get(&client).is_some_and(|current| Arc::ptr_eq(current, &server)) {
         clients.remove(&client);
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

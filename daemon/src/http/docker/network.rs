@@ -1,6 +1,7 @@
 //! Networks.
 
 use futures::future::join_all;
+use parking_lot::{Mutex, MutexGuard};
 use shoal_client::{containers::wiring, networks, request_id};
 use shoal_common::NetworkId;
 use shoal_docker::{
@@ -15,7 +16,7 @@ use shoal_docker::{
 use shoal_proto::pb;
 use std::{
     collections::BTreeSet,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::{Duration, Instant},
 };
 use tonic::{Code, Status};
@@ -35,7 +36,7 @@ pub(super) struct Cache(Arc<Mutex<(Networks, Option<Instant>)>>);
 impl Cache {
     /// The entries, and when the cache was last emptied.
     fn lock(&self) -> MutexGuard<'_, (Networks, Option<Instant>)> {
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.0.lock();
         if cached.1.is_none_or(|emptied| emptied.elapsed() > MAX_AGE) {
             *cached = (Networks::default(), Some(Instant::now()));
         }

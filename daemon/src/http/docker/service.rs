@@ -2,6 +2,7 @@
 
 use axum::http::HeaderMap;
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use serde_json::Value;
 use shoal_client::{request_id, services};
 use shoal_common::{Invalid, ServiceId};
@@ -13,11 +14,7 @@ use shoal_docker::{
     text::host,
 };
 use shoal_proto::pb;
-use shoal_rt::mutex::lock;
-use std::{
-    collections::BTreeMap,
-    sync::{Arc, Mutex},
-};
+use std::{collections::BTreeMap, sync::Arc};
 use tonic::Code;
 
 use super::{Answer, Engine, query::Query, refusal::Refusal, version::Version};
@@ -34,7 +31,7 @@ impl IdleUpdates {
     const MAX: usize = 4096;
 
     fn note(&self, service: u64, version: u64) {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         if all.len() >= Self::MAX {
             all.pop_first();
         }
@@ -42,7 +39,7 @@ impl IdleUpdates {
     }
 
     fn was_last(&self, service: u64, version: u64) -> bool {
-        lock(&self.0).get(&service) == Some(&version)
+        self.0.lock().get(&service) == Some(&version)
     }
 }
 

@@ -1,13 +1,10 @@
 //! What is wrong with the group, and with this member's log.
 
+use parking_lot::MutexGuard;
 use shoal_common::{LogIndex, NodeId};
 use shoal_proto::pb::ReadIndexReply;
 use shoal_state::Command;
-use std::{
-    collections::BTreeMap,
-    sync::{MutexGuard, PoisonError, atomic::Ordering},
-    time::Duration,
-};
+use std::{collections::BTreeMap, sync::atomic::Ordering, time::Duration};
 
 use super::Consensus;
 use crate::{space, types::LogId};
@@ -89,7 +86,7 @@ impl Consensus {
     }
 
     pub(super) fn leader_report(&self) -> MutexGuard<'_, ReadIndexReply> {
-        self.0.leader_report.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.leader_report.lock()
     }
 
     /// How much space there is for the log.

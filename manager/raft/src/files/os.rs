@@ -1,6 +1,7 @@
 //! Files in a directory of the operating system.
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use std::{
     collections::BTreeMap,
     fs,
@@ -9,7 +10,7 @@ use std::{
     os::unix::fs::FileExt as _,
     panic::{AssertUnwindSafe, catch_unwind},
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, PoisonError},
+    sync::Arc,
 };
 
 use shoal_rt::durable;
@@ -32,7 +33,7 @@ impl Os {
     pub fn open(dir: &Path) -> io::Result<Self> {
         durable::create_dir(dir).map_err(durable::Error::into_io)?;
         let dir = dir.canonicalize()?;
-        let mut failures = FAILURES.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut failures = FAILURES.lock();
         let failure = failures.entry(dir.clone()).or_default().clone();
         drop(failures);
         Ok(Self { dir, failure })

@@ -3,10 +3,11 @@
 
 mod files;
 
+use parking_lot::{Mutex, MutexGuard};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 
@@ -97,7 +98,7 @@ impl Disk {
     }
 
     fn host(&self) -> MutexGuard<'_, DiskState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Whether the power was cut, by [`Self::cut_at`] or by [`Self::stop`].

@@ -1,10 +1,8 @@
 //! Runs many seeds on all cores, one thread for each run.
 
+use parking_lot::Mutex;
 use std::{
-    sync::{
-        Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::atomic::{AtomicBool, AtomicU64, Ordering},
     thread,
     time::Duration,
 };
@@ -39,7 +37,7 @@ pub fn many(first: u64, count: u64, mutant: Option<Mutant>, until_wrong: bool, t
                         return;
                     }
                     let report = run(Plan { seed, mutant, shown: false });
-                    let mut total = total.lock().unwrap_or_else(PoisonError::into_inner);
+                    let mut total = total.lock();
                     total.runs += 1;
                     total.counts.add(report.counts);
                     total.time += report.took;
@@ -52,7 +50,7 @@ pub fn many(first: u64, count: u64, mutant: Option<Mutant>, until_wrong: bool, t
             });
         }
     });
-    let mut total = total.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let mut total = total.into_inner();
     total.wrong.sort_by_key(|report| report.seed);
     total
 }

@@ -6,11 +6,12 @@ use openraft::{
     async_runtime::Select2,
     raft::{AppendEntriesRequest, VoteResponse},
 };
+use parking_lot::{Mutex, MutexGuard};
 use shoal_common::NodeId;
 use shoal_proto::pb::ReadIndexReply;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::Arc,
     time::Duration,
 };
 use tonic::Status;
@@ -84,7 +85,7 @@ impl Net {
     }
 
     fn wires(&self) -> MutexGuard<'_, Wires> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     pub(crate) fn transport(&self, me: NodeId, disk: &Disk) -> Arc<dyn Transport> {

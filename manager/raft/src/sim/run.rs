@@ -6,13 +6,14 @@ mod users;
 
 use futures::channel::oneshot;
 use openraft::async_runtime::AsyncRuntime as _;
+use parking_lot::Mutex;
 use shoal_common::{Level, NodeId};
 use shoal_state::{Command, Reply};
 use std::{
     cell::RefCell,
     panic::{AssertUnwindSafe, catch_unwind},
     sync::{
-        Arc, Mutex, Once, PoisonError,
+        Arc, Once,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -100,7 +101,7 @@ pub fn run(plan: Plan) -> Report {
     // Drops the remaining tasks inside of the runtime.
     drop(runtime);
     mutant::begin(None);
-    let (voters, counts) = *begun.lock().unwrap_or_else(PoisonError::into_inner);
+    let (voters, counts) = *begun.lock();
     let wrong = oracle::is_wrong().or_else(|| PANIC.take().map(|p| format!("a panic: {p}")));
     Report { seed: plan.seed, voters, counts, trace: oracle::digest_of_run(), took, wrong, events: oracle::events() }
 }
@@ -110,7 +111,7 @@ async fn scenario(seed: u64, mut dice: Dice, told: Arc<Mutex<(u64, Counts)>>) ->
     let begun = now();
     if seed.is_multiple_of(MACHINES_EVERY) {
         let played = machines::play(dice).await;
-        *told.lock().unwrap_or_else(PoisonError::into_inner) = played;
+        *told.lock() = played;
         return now() - begun;
     }
     let voters = *dice.pick(&[3, 3, 5, 5, 7]).unwrap_or(&3);
@@ -132,8 +133,8 @@ async fn scenario(seed: u64, mut dice: Dice, told: Arc<Mutex<(u64, Counts)>>) ->
         scenario.cluster.describe();
     }
     let mut counts = scenario.cluster.counts;
-    counts.add(*scenario.counts.lock().unwrap_or_else(PoisonError::into_inner));
-    *told.lock().unwrap_or_else(PoisonError::into_inner) = (voters, counts);
+    counts.add(*scenario.counts.lock());
+    *told.lock() = (voters, counts);
     now() - begun
 }
 

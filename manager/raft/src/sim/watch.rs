@@ -5,10 +5,11 @@ use openraft::async_runtime::{
     self as of_raft,
     watch::{RecvError, SendError},
 };
+use parking_lot::{RwLock, RwLockReadGuard};
 use std::{
     fmt,
     sync::{
-        Arc, PoisonError, RwLock, RwLockReadGuard,
+        Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
@@ -24,7 +25,7 @@ struct Shared<T> {
 
 impl<T> Shared<T> {
     fn read(&self) -> RwLockReadGuard<'_, T> {
-        self.value.read().unwrap_or_else(PoisonError::into_inner)
+        self.value.read()
     }
 
     fn receiver(self: &Arc<Self>, seen: u64) -> Receiver<T> {
@@ -57,7 +58,7 @@ impl<T> Sender<T> {
     }
 
     pub(crate) fn send_if_modified(&self, modify: impl FnOnce(&mut T) -> bool) -> bool {
-        let is_modified = modify(&mut self.0.value.write().unwrap_or_else(PoisonError::into_inner));
+        let is_modified = modify(&mut self.0.value.write());
         if is_modified {
             self.0.version.fetch_add(1, Relaxed);
             self.0.changes.notify_waiters();

@@ -2,8 +2,9 @@
 //! files are in memory and not encrypted.
 
 use futures::future::BoxFuture;
+use parking_lot::Mutex;
 use shoal_state::State;
-use std::{collections::BTreeMap, sync::Mutex};
+use std::collections::BTreeMap;
 
 use super::{
     record::{HEAD_BYTES, SEGMENT_HEAD_BYTES},
@@ -37,9 +38,9 @@ fn sample_store(entry_bytes: usize) -> Image {
     snapshots.build(&meta, &State::default()).unwrap();
     writer.write(vec![Op::Purge(log_id(1, 1))], Some(log_id(1, 2))).unwrap();
     open(&files, &owner()).unwrap();
-    let files = memory.0.lock().unwrap();
+    let files = memory.0.lock();
     let finished = files.iter().filter(|(name, _)| !name.ends_with(".new"));
-    finished.map(|(name, file)| (name.clone(), file.0.lock().unwrap().clone())).collect()
+    finished.map(|(name, file)| (name.clone(), file.0.lock().clone())).collect()
 }
 
 fn read(files: &Arc<dyn Files>) -> io::Result<Content> {
@@ -153,27 +154,27 @@ impl Memory {
 
 impl Files for Memory {
     fn list(&self) -> io::Result<Vec<String>> {
-        Ok(self.0.lock().unwrap().keys().cloned().collect())
+        Ok(self.0.lock().keys().cloned().collect())
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        Ok(self.0.lock().unwrap().get(name).ok_or(io::ErrorKind::NotFound)?.clone())
+        Ok(self.0.lock().get(name).ok_or(io::ErrorKind::NotFound)?.clone())
     }
 
     fn create(&self, name: &str) -> io::Result<Arc<dyn File>> {
-        self.0.lock().unwrap().insert(name.to_owned(), Arc::default());
+        self.0.lock().insert(name.to_owned(), Arc::default());
         self.open(name)
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let mut files = self.0.lock().unwrap();
+        let mut files = self.0.lock();
         let file = files.remove(from).ok_or(io::ErrorKind::NotFound)?;
         files.insert(to.to_owned(), file);
         Ok(())
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
-        self.0.lock().unwrap().remove(name);
+        self.0.lock().remove(name);
         Ok(())
     }
 
@@ -196,21 +197,21 @@ impl Files for Memory {
 
 impl File for Bytes {
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        io::Read::read(&mut self.0.lock().unwrap().get(offset as usize..).unwrap_or_default(), buffer)
+        io::Read::read(&mut self.0.lock().get(offset as usize..).unwrap_or_default(), buffer)
     }
 
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         self.allocate(offset + bytes.len() as u64)?;
-        self.0.lock().unwrap()[offset as usize..][..bytes.len()].copy_from_slice(bytes);
+        self.0.lock()[offset as usize..][..bytes.len()].copy_from_slice(bytes);
         Ok(())
     }
 
     fn size(&self) -> io::Result<u64> {
-        Ok(self.0.lock().unwrap().len() as u64)
+        Ok(self.0.lock().len() as u64)
     }
 
     fn allocate(&self, size: u64) -> io::Result<()> {
-        let mut bytes = self.0.lock().unwrap();
+        let mut bytes = self.0.lock();
         // In a debug build, `resize` writes each byte on its own.
         let zeros = vec![0; (size as usize).saturating_sub(bytes.len())];
         bytes.extend_from_slice(&zeros);

@@ -4,11 +4,8 @@
 //! records of the previous segment are durable. So an unreadable record is damage if it was acknowledged or is before
 //! the last segment. Otherwise it is the torn end of a write that was never acknowledged.
 
-use std::{
-    collections::BTreeMap,
-    io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-};
+use parking_lot::{Mutex, MutexGuard};
+use std::{collections::BTreeMap, io, sync::Arc};
 
 use super::{
     disk::{Disk, Handle},
@@ -54,7 +51,7 @@ struct EntryPosition {
 
 impl EntryIndex {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, EntryPosition>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Reads and checks the payloads of the entries `from..to`. A missing entry is damage. Blocks.

@@ -4,6 +4,7 @@
 //! The first [`HEAD_BYTES`] contain magic, format, CRC and length of a head, and the head itself: the snapshot's
 //! metadata, length and SHA-256. The encoded state follows.
 
+use parking_lot::{Mutex, MutexGuard};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use shoal_common::Level;
@@ -11,7 +12,7 @@ use shoal_state::State;
 use std::{
     io::{self, BufReader, BufWriter, Read, Write},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
@@ -133,7 +134,7 @@ impl Snapshots {
 
     /// Locks the current snapshot while it is replaced: one may be built while another is installed.
     fn lock_current(&self) -> MutexGuard<'_, Option<Current>> {
-        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+        self.current.lock()
     }
 
     pub(crate) fn last_log_id(&self) -> Option<LogId> {
@@ -183,7 +184,7 @@ impl Snapshots {
     }
 
     fn interrupted(&self) -> MutexGuard<'_, Option<Interrupted>> {
-        self.interrupted.lock().unwrap_or_else(PoisonError::into_inner)
+        self.interrupted.lock()
     }
 
     /// Makes this snapshot the current one, durably, and removes the previous one. Blocks.
@@ -387,7 +388,7 @@ impl Drop for Receiving {
     fn drop(&mut self) {
         if let Some(writing) = self.writing.take() {
             let held = Interrupted { sha256: self.sha256, writing };
-            *self.interrupted.lock().unwrap_or_else(PoisonError::into_inner) = Some(held);
+            *self.interrupted.lock() = Some(held);
         }
     }
 }

@@ -5,10 +5,11 @@
 
 use futures::channel::oneshot;
 use openraft::{Instant as _, storage::IOFlushed};
+use parking_lot::Mutex;
 use std::{
     io,
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -124,13 +125,13 @@ impl Writes {
     }
 
     pub(crate) fn busy_for(&self) -> Duration {
-        self.busy_since.lock().unwrap_or_else(PoisonError::into_inner).map_or(Duration::ZERO, |since| since.elapsed())
+        self.busy_since.lock().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// Records the committed index lazily. If it is lost, the member starts from an older value and learns the newer
     /// one from the leader.
     pub(crate) fn committed(&self, committed: Option<LogId>) {
-        *self.committed.lock().unwrap_or_else(PoisonError::into_inner) = committed;
+        *self.committed.lock() = committed;
     }
 }
 
@@ -272,7 +273,7 @@ async fn run(mut writer: Writer, disk: Disk, mut asked: mpsc::Receiver<Asked>, c
         if mutant!(CallbackBeforeSync) {
             waiting.drain(..).for_each(|who| who.tell(&Ok(())));
         }
-        let known = *committed.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = *committed.lock();
         let (back, done) =
             work(&disk, writer, move |writer| if wrote { writer.write(ops, known) } else { Ok(()) }).await;
         for who in waiting {
@@ -307,9 +308,9 @@ async fn work(
     f: impl FnOnce(&mut Writer) -> io::Result<()> + Send + 'static,
 ) -> (Option<Writer>, io::Result<()>) {
     let done = disk.blocking(move || {
-        *writer.busy_since.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+        *writer.busy_since.lock() = Some(Instant::now());
         let done = f(&mut writer);
-        *writer.busy_since.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *writer.busy_since.lock() = None;
         Ok((writer, done))
     });
     match done.await {

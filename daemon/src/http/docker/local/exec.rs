@@ -8,6 +8,7 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use futures::future::pending;
+use parking_lot::Mutex;
 use shoal_client::{
     Client,
     containers::{
@@ -23,12 +24,7 @@ use shoal_docker::{
     },
 };
 use shoal_proto::pb;
-use shoal_rt::mutex::lock;
-use std::{
-    collections::VecDeque,
-    sync::{Arc, Mutex},
-    time::Duration,
-};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -87,7 +83,7 @@ impl Execs {
         }
         let exec = Exec::parse(found.id, &container.config.env, body)?;
         let id = format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>());
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         if all.len() >= REMEMBERED
             && let Some(oldest) = all.iter().position(|entry| !matches!(entry.state, State::Running(_)))
         {
@@ -155,7 +151,7 @@ impl Execs {
     }
 
     fn with<T>(&self, id: &str, work: impl FnOnce(&mut Entry) -> T) -> Answer<T> {
-        let mut all = lock(&self.0);
+        let mut all = self.0.lock();
         all.iter_mut().rfind(|entry| entry.id == id).map(work).ok_or_else(|| Refusal::missing("exec instance", id))
     }
 }

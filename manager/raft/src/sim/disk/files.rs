@@ -1,11 +1,8 @@
 //! The files of a simulated disk, as the store sees them.
 
 use futures::future::BoxFuture;
-use std::{
-    io,
-    sync::{Arc, MutexGuard},
-    time::Duration,
-};
+use parking_lot::MutexGuard;
+use std::{io, sync::Arc, time::Duration};
 
 use super::{CAPACITY, Content, Disk, DiskState, Naming};
 use crate::{

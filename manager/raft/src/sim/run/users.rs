@@ -2,7 +2,7 @@
 
 use futures::channel::oneshot;
 use std::{
-    sync::{Arc, PoisonError, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -24,7 +24,7 @@ impl Scenario {
                     request += 1;
                     write(&net, &mut dice, request).await
                 };
-                counts.lock().unwrap_or_else(PoisonError::into_inner).add(done);
+                counts.lock().add(done);
             }
             // This fails only if the run has already ended.
             let _ = tx.send(());
