@@ -84,18 +84,21 @@ impl Cluster {
         }
         let present_epoch = LogIndex(present.agent.status().generation.0).epoch();
         let manager = self.handle.manager().ok();
-        let has_lost =
-            manager.as_ref().is_some_and(|it| it.consensus.state().borrow().witnesses_of_loss().next().is_some())
-                || !self.handle.lost_hosts().addresses().is_empty();
+        let state = manager.as_ref().map(|it| it.consensus.state().borrow().clone());
+        let is_stuck = state.is_some_and(|state| {
+            let mut outdated = state.outdated_managers().filter(|it| !it.left && it.id != node);
+            state.witnesses_of_loss().next().is_some()
+                || (state.needs_raise() && outdated.any(|it| !survey.answering.contains(&it.id)))
+        }) || !self.handle.lost_hosts().addresses().is_empty();
         // Raft calls a manager only at its address in the log. So one that answers elsewhere adds to no quorum.
         let logged = present.agent.node().borrow().as_ref().map(|own| own.managers.clone()).unwrap_or_default();
         let moved = logged.into_iter().filter(|(other, at)| others.get(other) != Some(at)).map(|(other, _)| other);
         for apart in manager.iter().flat_map(|it| it.consensus.reverted().into_keys()).chain(moved) {
             survey.managing.retain(|node, epoch| *node != apart || *epoch > present_epoch);
         }
-        may_continue(&others, &survey, manager.is_some(), has_lost, present_epoch)
+        may_continue(&others, &survey, manager.is_some(), is_stuck, present_epoch)
             .map_err(Status::failed_precondition)?;
-        if has_quorum && !has_lost {
+        if has_quorum && !is_stuck {
             return refused(format!("the managers have a quorum, {NOTHING_TO_RECOVER}"));
         }
         drop(manager);
@@ -227,12 +230,13 @@ fn shown(managers: BTreeMap<NodeId, SocketAddr>) -> Vec<String> {
 }
 
 /// Refuses if there is a quorum, or if another manager has already continued the cluster. `manages` says whether this
-/// host has a readable log. A quorum is no obstacle if hosts have shown that it `has_lost` a part of its history.
+/// host has a readable log. A quorum is no obstacle if it `is_stuck`: hosts have shown that it has lost a part of its
+/// history, or a manager that is gone holds back the raise of an old cluster.
 fn may_continue(
     others: &BTreeMap<NodeId, SocketAddr>,
     survey: &Survey,
     manages: bool,
-    has_lost: bool,
+    is_stuck: bool,
     present: Epoch,
 ) -> Result<(), String> {
     if let Some((node, _)) = survey.managing.iter().find(|(_, epoch)| **epoch > present) {
@@ -241,7 +245,7 @@ fn may_continue(
         ));
     }
     let (managing, all) = (survey.managing.len() + usize::from(manages), others.len() + 1);
-    if managing * 2 <= all || has_lost {
+    if managing * 2 <= all || is_stuck {
         return Ok(());
     }
     Err(format!("{managing} of {all} managers answer, which is a quorum, {NOTHING_TO_RECOVER}"))

@@ -17,7 +17,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_state::{
-    Command, State, Task, TaskChange,
+    State, Task, TaskChange,
     table::{key, sides},
 };
 
@@ -92,7 +92,7 @@ impl Survey {
         // This comes first, because later decisions may need the level.
         let known = self.known_by_all.min(Level::KNOWN);
         if known > state.level {
-            return Decision { commands: vec![Command::RaiseLevel { level: known }], wake_at: None };
+            return Decision { commands: state.raise_commands(known), wake_at: None };
         }
         let mut draft = Draft::default();
         let mut board = Board::new(state, self.loads.clone());

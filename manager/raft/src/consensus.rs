@@ -238,8 +238,10 @@ impl Consensus {
         if let Ok(true) = rt::timeout(LEVEL_TIMEOUT, reached).await {
             return Ok(());
         }
-        let level = self.state().borrow().level;
-        Err(ProposeError::AboveLevel { needs, level })
+        // A member that has applied nothing knows no level.
+        let applied = self.state().borrow().clone();
+        let level = if applied.cluster.is_some() { applied.level } else { self.read().await?.level };
+        if level >= needs { Ok(()) } else { Err(ProposeError::AboveLevel { needs, level }) }
     }
 
     /// A linearizable read: the state contains everything that was acknowledged before the call.

@@ -245,9 +245,11 @@ impl Middleware for Gate {
 /// In a cluster that cannot be raised, users may still see its hosts, take a backup and unlock the managers.
 async fn wait_for_raise(manager: &Manager, call: Call) -> Result<(), Status> {
     match call {
-        Call::ControlGetCluster | Call::ControlListNodes | Call::ControlBackup | Call::ControlGetUnlockKey => {
-            raise::wait(manager).await.or(Ok(()))
-        }
+        Call::UsersGetCaller
+        | Call::ControlGetCluster
+        | Call::ControlListNodes
+        | Call::ControlBackup
+        | Call::ControlGetUnlockKey => raise::wait(manager).await.or(Ok(())),
         _ if call.needs_state() => raise::wait(manager).await,
         _ => Ok(()),
     }

@@ -13,7 +13,7 @@
 //!   binary.
 //! - A new field of an assignment is empty, and not encoded, until the level is raised. So no host ignores one.
 //! - A level is never lowered. A host that does not know it cannot join, and gets no assignments ([`State::admits`]).
-//! - Below [`Level::OLDEST`], nothing is logged but the raise to it (`migration.rs`).
+//! - Below [`Level::OLDEST`], nothing is logged but the raise to it (`raise.rs`).
 
 use shoal_common::{
     Level,

@@ -19,6 +19,7 @@ mod ipam;
 mod level;
 mod migration;
 pub mod pool;
+mod raise;
 pub mod reply;
 mod rights;
 pub mod rows;
@@ -42,7 +43,7 @@ pub use ipam::{
     fixed::Unmet,
     lan::{Holder, Lan},
 };
-pub use migration::first_level::FirstState;
+pub use raise::first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
 pub use state::takeover::{is_same_program, written_by_both};

@@ -5,7 +5,7 @@ use shoal_common::{
     node::{NodeDescription, Role},
     user::KeyKind,
 };
-use shoal_proto::pb::{self, control_client::ControlClient};
+use shoal_proto::pb::{self, control_client::ControlClient, users_client::UsersClient};
 use shoal_rt::{UserKey, clock};
 use shoal_state::{Command, Proposal, UserChange};
 use std::time::Duration;
@@ -46,7 +46,9 @@ async fn nobody_is_served_until_the_last_manager_is_upgraded() {
     .await;
     let state = stage.until("m1 is on record", |it| it.nodes[&NodeId(1)].description.level == Level::KNOWN).await;
     let m2 = state.find_node("m2").unwrap().id;
-    let mut user = ControlClient::new(stage.as_user(&key.unwrap()).await);
+    let channel = stage.as_user(&key.unwrap()).await;
+    UsersClient::new(channel.clone()).get_caller(pb::GetCallerRequest::default()).await.unwrap();
+    let mut user = ControlClient::new(channel);
     let mut dispatcher = stage.dispatcher(&stage.manager.credentials).await;
 
     let refused = user.list_services(pb::ListServicesRequest::default()).await.unwrap_err();

@@ -62,9 +62,8 @@ impl Upgrade {
 
     fn continuing_without_a_dead_manager(&self) -> anyhow::Result<()> {
         self.stall()?;
-        self.stage.lab.lab(["stop", "m2"])?.success()?;
         self.shoal("m1", &["init", "--force-new-cluster"])?.success()?;
-        self.upgrade_all(&["m2", "w1", "w2"])?;
+        self.upgrade_all(&["w1", "w2"])?;
         self.until_level(Level::OLDEST)?;
         self.restore_managers(&["m2", "m3"])
     }

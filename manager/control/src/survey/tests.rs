@@ -3,6 +3,7 @@
 use super::*;
 use crate::lab::{Lab, mib};
 use shoal_common::{node::Availability, service::UpdateOrder};
+use shoal_state::Command;
 
 /// The services that the next decision would examine.
 fn dirty(lab: &Lab) -> Vec<ServiceId> {

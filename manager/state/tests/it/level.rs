@@ -139,6 +139,10 @@ fn a_manager_that_has_left_does_not_hold_the_raise_back() {
     assert!(w.state.is_manager(NodeId(3)));
     [1, 2].into_iter().for_each(|node| start_manager(&mut w, node));
     assert_eq!(w.state.level, Level::OLDEST);
+    for command in w.state.raise_commands(Level::KNOWN) {
+        w.apply(command).unwrap();
+    }
+    assert_eq!((w.state.level, w.state.is_manager(NodeId(3))), (Level::KNOWN, false));
 }
 
 #[test]

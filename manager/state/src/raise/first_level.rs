@@ -1,4 +1,4 @@
-//! The state as the release 65deef2 stored it, at [`migration::FIRST`].
+//! The state as the release 65deef2 stored it, at [`crate::migration::FIRST`].
 //!
 //! Its log entries are today's. Each manager converts its own snapshot, and replays its own rest of the log. The snapshots
 //! of two managers end at different entries. So at this level, `apply` has to decide exactly as that release did
