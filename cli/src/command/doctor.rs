@@ -98,7 +98,6 @@ pub(super) async fn examine(client: &Client) -> Result<pb::ListFindingsReply, Fa
     if own.node == 0 {
         return Err(refusal.into());
     }
-    out::note("note: this host is not a manager, so only its own conditions are shown");
     let finding = |code: &str, message| pb::Finding::new(code, &own.hostname, "", message);
     let mut findings: Vec<_> = own.conditions.iter().map(|it| finding(&it.code, it.message.clone())).collect();
     if !own.connected {
@@ -111,6 +110,14 @@ pub(super) async fn examine(client: &Client) -> Result<pb::ListFindingsReply, Fa
     if !own.message.is_empty() {
         findings.push(finding(Code::Stalled.as_str(), own.message.clone()));
     }
+    let why = match own.role() {
+        pb::Role::Manager if findings.is_empty() => return Err(refusal.into()),
+        pb::Role::Manager => format!("only this host's own conditions are shown: {}", refusal.message()),
+        pb::Role::Worker | pb::Role::Unspecified => {
+            "this host is not a manager, so only its own conditions are shown".to_owned()
+        }
+    };
+    out::note(format!("note: {why}"));
     Ok(pb::ListFindingsReply { findings, ..Default::default() })
 }
 
