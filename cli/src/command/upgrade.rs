@@ -75,7 +75,8 @@ fn skipped_release(level: u32, next: u32) -> Option<String> {
         format!(
             "the cluster is at feature level {level}, so level {next} would skip a release: go through each release in turn \
              without downtime, or upgrade all managers together by hand and then the workers at once, with \
-             'install.sh --skip-releases'"
+             'install.sh --skip-releases'. If only a host that is gone holds the level back, remove it with 'shoal node rm' \
+             of the managers' own release"
         )
     })
 }

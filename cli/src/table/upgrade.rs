@@ -183,7 +183,7 @@ pub(crate) fn check(nodes: &[pb::Node], level: u32) -> Check {
             "" => format!("All hosts know feature level {known}, so the leader raises it now."),
             old => format!(
                 "The cluster stays at feature level {level} until these hosts know level {known}: {old}. Until then, \
-                 every host can go back to its old version. Then the level rises by itself, and none can."
+                 every host can go back to a version that knows level {level}. Then the level rises by itself, and none can."
             ),
         });
     } else {

@@ -168,10 +168,11 @@ const CHANGED_DEFAULTS: [ChangedDefault; 7] = [
     },
     ChangedDefault {
         origins: &[Origin::V0_2, Origin::V0_3],
-        may_apply: |old| words(old).any(|word| may_be_split_differently(word)),
+        // The stored words no longer show the file's comments and backslashes.
+        may_apply: |old| words(old).next().is_some(),
         applies: |old, new| !words(old).eq(words(new)),
-        change: "a `command` or `entrypoint` in one text is split as Compose does, so it ends at an \
-                 unquoted ; & | < or > and may lose backslashes, which replaces its tasks or runs its job again",
+        change: "a `command` or `entrypoint` in one text is split as Compose does, so its words may change if it has an \
+                 unquoted ; & | < > # or a backslash, which replaces its tasks or runs its job again",
         preparation: "to keep its words, write it as a list, such as `command: [echo, 'a;b']`",
     },
 ];
@@ -192,12 +193,6 @@ fn has_usual_timeout(spec: &Spec) -> bool {
 
 fn words(spec: &Spec) -> impl Iterator<Item = &String> {
     spec.container.entrypoint.iter().flatten().chain(&spec.container.args)
-}
-
-/// A word with a blank was quoted, so its operators are text to Compose too.
-fn may_be_split_differently(word: &str) -> bool {
-    let has_operator = word.contains([';', '&', '|', '<', '>', '`']) || word.contains("$(");
-    word.contains('\\') || (has_operator && !word.contains(char::is_whitespace))
 }
 
 #[cfg(test)]
@@ -253,7 +248,7 @@ mod tests {
             (OF_0_3, format!("{routed}, {UNCHECKED}"), &[]),
             (OF_0_3, format!("{routed}, {}", label("false")), &[]),
             (OF_0_3, "command: a && b".to_owned(), &["as a list"]),
-            (OF_0_3, "command: sh -c 'a && b'".to_owned(), &[]),
+            (OF_0_3, "command: 'a # b'".to_owned(), &["as a list"]),
             (OF_0_4, format!("{routed}, command: a && b, deploy: {{replicas: 2}}"), &[]),
         ] {
             assert_advises(&of_cluster(&Answers { services: vec![deployed(&keys, labels)] }), lines, &keys);
@@ -275,6 +270,7 @@ mod tests {
             ("deploy: {replicas: 1}, restart: always", &[]),
             ("deploy: {mode: replicated-job}", &["restart: on-failure"]),
             ("restart: always, command: a && b", &["as a list"]),
+            ("restart: always, command: 'a # b'", &["as a list"]),
             ("restart: always, command: [a, '&&', b]", &[]),
         ] {
             let keys = format!("{UNCHECKED}, {keys}");
