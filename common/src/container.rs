@@ -43,7 +43,8 @@ pub struct RunSpec {
 }
 
 /// What a [`RunSpec`] describes.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Kind {
     #[default]
     Container,
@@ -56,16 +57,6 @@ pub enum Kind {
 impl Kind {
     fn is_container(&self) -> bool {
         *self == Self::Container
-    }
-}
-
-impl fmt::Display for Kind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Container => "container",
-            Self::Pod => "pod",
-            Self::Sidecar => "sidecar",
-        })
     }
 }
 
@@ -197,7 +188,8 @@ impl fmt::Display for RestartMode {
 }
 
 /// What the user wants of a container now.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Wanted {
     /// Created, and never started.
     Created,
@@ -205,17 +197,6 @@ pub enum Wanted {
     Stopped,
     /// The host ends and removes the container, and reports that.
     Removed,
-}
-
-impl fmt::Display for Wanted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Created => "created",
-            Self::Running => "running",
-            Self::Stopped => "stopped",
-            Self::Removed => "removed",
-        })
-    }
 }
 
 impl FromStr for Wanted {
@@ -232,7 +213,8 @@ impl FromStr for Wanted {
 }
 
 /// The state of a container, as its host reports it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Phase {
     Created,
     Running,
@@ -240,18 +222,6 @@ pub enum Phase {
     Restarting,
     Exited,
     Removed,
-}
-
-impl fmt::Display for Phase {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Created => "created",
-            Self::Running => "running",
-            Self::Restarting => "restarting",
-            Self::Exited => "exited",
-            Self::Removed => "removed",
-        })
-    }
 }
 
 impl FromStr for Phase {

@@ -1,12 +1,13 @@
 //! Paths of hosts that services mount: which hosts have them, and whether they hold data.
 
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{collections::BTreeMap, str::FromStr};
 
 use crate::Invalid;
 
 /// What a path holds, as its host finds it or as the mount option `bind-data` says.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum DataKind {
     /// Data that only this host has: a directory on its own disk. It ties a slot to the host.
     Local,
@@ -25,16 +26,6 @@ impl FromStr for DataKind {
             "none" => Ok(Self::None),
             _ => Err(Invalid::new("bind-data", s, "local, shared or none")),
         }
-    }
-}
-
-impl fmt::Display for DataKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Local => "local",
-            Self::Shared => "shared",
-            Self::None => "none",
-        })
     }
 }
 

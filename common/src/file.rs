@@ -8,7 +8,8 @@ use std::{fmt, str::FromStr};
 
 use crate::{Invalid, signal};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum FileKind {
     /// The managers send a secret's content only to the hosts that need it.
     Secret,
@@ -36,16 +37,6 @@ impl FileKind {
 
     /// The directory of secrets in a container.
     pub const SECRETS: &str = "/run/secrets/";
-}
-
-impl fmt::Display for FileKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Secret => "secret",
-            Self::Config => "config",
-            Self::Login => "login",
-        })
-    }
 }
 
 impl FromStr for FileKind {

@@ -1,7 +1,7 @@
 //! Health checks: a command that runs in a container periodically, and whose exit code shows the container's health.
 
 use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr, time::Duration};
+use std::{str::FromStr, time::Duration};
 
 use crate::{Invalid, route::RouteCheck};
 
@@ -122,22 +122,13 @@ impl HealthTest {
 }
 
 /// The health of a container, according to its checks.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Health {
     /// No probe has passed yet, and too few have failed to call the container unhealthy.
     Starting,
     Healthy,
     Unhealthy,
-}
-
-impl fmt::Display for Health {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Starting => "starting",
-            Self::Healthy => "healthy",
-            Self::Unhealthy => "unhealthy",
-        })
-    }
 }
 
 impl FromStr for Health {

@@ -114,24 +114,14 @@ impl MacvlanOptions {
 }
 
 /// What a macvlan link can reach (`ip-link`(8)).
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum MacvlanMode {
     #[default]
     Bridge,
     Private,
     Vepa,
     Passthru,
-}
-
-impl fmt::Display for MacvlanMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Bridge => "bridge",
-            Self::Private => "private",
-            Self::Vepa => "vepa",
-            Self::Passthru => "passthru",
-        })
-    }
 }
 
 impl FromStr for MacvlanMode {

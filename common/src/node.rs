@@ -44,7 +44,10 @@ impl FromStr for Role {
 }
 
 /// Whether the scheduler may use a node.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum_macros::Display,
+)]
+#[strum(serialize_all = "lowercase")]
 pub enum Availability {
     #[default]
     Active,
@@ -52,16 +55,6 @@ pub enum Availability {
     Pause,
     /// The node gets no new tasks, and its tasks move to other nodes.
     Drain,
-}
-
-impl fmt::Display for Availability {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Active => "active",
-            Self::Pause => "pause",
-            Self::Drain => "drain",
-        })
-    }
 }
 
 impl FromStr for Availability {
@@ -77,22 +70,13 @@ impl FromStr for Availability {
 }
 
 /// Whether a node sends heartbeats. The leader decides this by its own clock, and then logs it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Liveness {
     /// The node has registered, but has sent no heartbeat yet.
     Unknown,
     Ready,
     Down,
-}
-
-impl fmt::Display for Liveness {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Unknown => "unknown",
-            Self::Ready => "ready",
-            Self::Down => "down",
-        })
-    }
 }
 
 /// How a host describes itself, when it joins and whenever its agent connects.

@@ -7,7 +7,8 @@ use std::{collections::BTreeSet, fmt, net::IpAddr, str::FromStr};
 use crate::{Invalid, Name, port::ExposedPort};
 
 /// What an overlay does with the rules of its services.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum PolicyMode {
     #[default]
     Open,
@@ -33,16 +34,6 @@ impl FromStr for PolicyMode {
             "enforce" => Ok(Self::Enforce),
             _ => Err(Invalid::new("policy", s, "open, learn or enforce")),
         }
-    }
-}
-
-impl fmt::Display for PolicyMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Open => "open",
-            Self::Learn => "learn",
-            Self::Enforce => "enforce",
-        })
     }
 }
 

@@ -19,22 +19,15 @@ pub struct NamedPort {
     pub protocol: Protocol,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum_macros::Display,
+)]
+#[strum(serialize_all = "lowercase")]
 pub enum Protocol {
     #[default]
     Tcp,
     Udp,
     Sctp,
-}
-
-impl fmt::Display for Protocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Tcp => "tcp",
-            Self::Udp => "udp",
-            Self::Sctp => "sctp",
-        })
-    }
 }
 
 impl FromStr for Protocol {
@@ -69,7 +62,8 @@ impl Publish {
     pub const FREE: std::ops::RangeInclusive<u16> = 30_000..=32_767;
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum PublishMode {
     /// Every host publishes the port, wherever the tasks run.
     #[default]
@@ -86,15 +80,6 @@ impl FromStr for PublishMode {
             "host" => Ok(Self::Host),
             _ => Err(Invalid::new("mode", s, "ingress or host")),
         }
-    }
-}
-
-impl fmt::Display for PublishMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Ingress => "ingress",
-            Self::Host => "host",
-        })
     }
 }
 

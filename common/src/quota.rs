@@ -1,12 +1,13 @@
 //! Quotas: how much of the cluster a stack may have.
 
 use serde::{Deserialize, Serialize};
-use std::{collections::BTreeMap, fmt, str::FromStr};
+use std::{collections::BTreeMap, str::FromStr};
 
 use crate::Invalid;
 
 /// What a quota limits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Resource {
     /// The replicas of services, and the standalone containers.
     Tasks,
@@ -33,17 +34,6 @@ impl Resource {
             Self::Memory => format!("{} MiB", scaled(1 << 20)),
             Self::Cpus => scaled(1_000_000_000).to_string(),
         }
-    }
-}
-
-impl fmt::Display for Resource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Tasks => "tasks",
-            Self::Memory => "memory",
-            Self::Cpus => "cpus",
-            Self::Networks => "networks",
-        })
     }
 }
 

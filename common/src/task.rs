@@ -9,7 +9,7 @@ use std::{
 use crate::{MacAddr, Name, NetworkId, Timestamp};
 
 /// The state of a task. The order is that of a task's life. Only an unhealthy task can move backwards.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum_macros::Display)]
 pub enum TaskState {
     /// The task waits for a node or for an address; its message says which and why.
     Pending,
@@ -103,40 +103,13 @@ impl TaskState {
     }
 }
 
-impl fmt::Display for TaskState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Pending => "Pending",
-            Self::Assigned => "Assigned",
-            Self::Preparing => "Preparing",
-            Self::Starting => "Starting",
-            Self::Running => "Running",
-            Self::Unhealthy => "Unhealthy",
-            Self::Complete => "Complete",
-            Self::Shutdown => "Shutdown",
-            Self::Failed => "Failed",
-            Self::Rejected => "Rejected",
-            Self::Orphaned => "Orphaned",
-        })
-    }
-}
-
 /// What the managers want of a task. It only ever moves forward.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum_macros::Display)]
 pub enum DesiredState {
     Running,
     /// End the task. It leaves names and VIPs at once, and keeps its addresses until the host reports that it has
     /// ended.
     Shutdown,
-}
-
-impl fmt::Display for DesiredState {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Running => "Running",
-            Self::Shutdown => "Shutdown",
-        })
-    }
 }
 
 /// The message of a running task whose sidecars have recovered. An empty message would not replace the previous one.

@@ -229,7 +229,8 @@ impl From<KeyDigest> for String {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum KeyKind {
     /// A key that can only be exchanged for a certificate, once.
     Invitation,
@@ -250,16 +251,6 @@ impl KeyKind {
 }
 
 const MAX_LIFETIME_S: u64 = 366 * 24 * 3600;
-
-impl fmt::Display for KeyKind {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Invitation => "invitation",
-            Self::Certificate => "certificate",
-            Self::Token => "token",
-        })
-    }
-}
 
 /// On whose behalf a call is made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -20,7 +20,7 @@ mod tuning;
 mod update;
 
 use serde::{Deserialize, Serialize};
-use std::{borrow::Cow, fmt, str::FromStr};
+use std::{borrow::Cow, str::FromStr};
 
 use crate::{Invalid, Name, NetworkId, file::FileMount, name::Labels, policy::Allowed, route::Route};
 
@@ -243,7 +243,8 @@ impl Mode {
 }
 
 /// What a service's name resolves to.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum EndpointMode {
     /// One virtual address. Its connections are spread over the tasks.
     #[default]
@@ -260,14 +261,5 @@ impl FromStr for EndpointMode {
             "dnsrr" => Ok(Self::DnsRr),
             _ => Err(Invalid::new("endpoint-mode", s, "vip or dnsrr")),
         }
-    }
-}
-
-impl fmt::Display for EndpointMode {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Vip => "vip",
-            Self::DnsRr => "dnsrr",
-        })
     }
 }

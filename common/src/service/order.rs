@@ -1,7 +1,7 @@
 //! The order in which the services of a stack start.
 
 use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr, time::Duration};
+use std::{str::FromStr, time::Duration};
 
 use crate::Invalid;
 
@@ -9,7 +9,8 @@ use crate::Invalid;
 pub const DEPENDENCY_START_TIME: Duration = Duration::from_secs(120);
 
 /// The state that a service must reach before a dependent service starts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Milestone {
     /// One of its containers has started.
     Started,
@@ -28,15 +29,5 @@ impl FromStr for Milestone {
             "completed" => Ok(Self::Completed),
             _ => Err(Invalid::new("condition", s, "started, healthy or completed")),
         }
-    }
-}
-
-impl fmt::Display for Milestone {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Started => "started",
-            Self::Healthy => "healthy",
-            Self::Completed => "completed",
-        })
     }
 }

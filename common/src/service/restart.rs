@@ -1,7 +1,7 @@
 //! Whether a task that has ended is replaced, and when.
 
 use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr, time::Duration};
+use std::{str::FromStr, time::Duration};
 
 use crate::Invalid;
 
@@ -56,7 +56,8 @@ impl Default for RestartPolicy {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "kebab-case")]
 pub enum RestartCondition {
     None,
     OnFailure,
@@ -72,15 +73,5 @@ impl FromStr for RestartCondition {
             "any" => Ok(Self::Any),
             _ => Err(Invalid::new("restart-condition", s, "none, on-failure or any")),
         }
-    }
-}
-
-impl fmt::Display for RestartCondition {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::None => "none",
-            Self::OnFailure => "on-failure",
-            Self::Any => "any",
-        })
     }
 }

@@ -106,7 +106,8 @@ impl<N> ServiceSpec<N> {
 }
 
 /// Whether an update stops the old task of a slot first, or starts the new one first.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "kebab-case")]
 pub enum UpdateOrder {
     /// The old task stops before the new one starts.
     #[default]
@@ -126,17 +127,9 @@ impl FromStr for UpdateOrder {
     }
 }
 
-impl fmt::Display for UpdateOrder {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::StopFirst => "stop-first",
-            Self::StartFirst => "start-first",
-        })
-    }
-}
-
 /// What happens to an update when too many of its tasks fail.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum FailureAction {
     /// The update stops until the user's next update. The remaining old tasks keep serving.
     #[default]
@@ -155,16 +148,6 @@ impl FromStr for FailureAction {
             "rollback" => Ok(Self::Rollback),
             _ => Err(Invalid::new("failure-action", s, "pause, continue or rollback")),
         }
-    }
-}
-
-impl fmt::Display for FailureAction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Self::Pause => "pause",
-            Self::Continue => "continue",
-            Self::Rollback => "rollback",
-        })
     }
 }
 

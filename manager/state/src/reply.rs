@@ -41,7 +41,8 @@ pub struct StackChange {
     pub did: Did,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, strum_macros::Display)]
+#[strum(serialize_all = "lowercase")]
 pub enum Did {
     Created,
     Changed,
@@ -51,19 +52,6 @@ pub enum Did {
     Leaving,
     /// The object is no longer in the stack file, but was not pruned.
     Left,
-}
-
-impl std::fmt::Display for Did {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.pad(match self {
-            Self::Created => "created",
-            Self::Changed => "changed",
-            Self::Kept => "kept",
-            Self::Removed => "removed",
-            Self::Leaving => "leaving",
-            Self::Left => "left",
-        })
-    }
 }
 
 /// Why a change was refused. Each variant has its own message and its own gRPC status.
