@@ -59,8 +59,7 @@ pub(super) fn best(trials: &[Trial]) -> Option<&Trial> {
     trials.iter().filter(|trial| trial.works()).min_by_key(|trial| (trial.is_one_way(), trial.is_public()))
 }
 
-/// The first server's address if none can be tried: it is alone, or a server has an older Shoal. `None` leaves the choice to
-/// its daemon.
+/// The address of a server that is alone, so that none can be tried. `None` leaves the choice to its daemon.
 pub(super) fn untried(all: &[&Facts], subnet: Option<IpNet>) -> Option<IpAddr> {
     let first = Some(all[0]).filter(|first| !first.advertises)?;
     let is_likely = |it: &&Address| {

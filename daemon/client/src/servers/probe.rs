@@ -31,8 +31,6 @@ const LIFETIME: Duration = Duration::from_secs(600);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 /// How much either end reads in all.
 const INPUT_MAX_BYTES: u64 = 16 << 20;
-/// The exit status of a `shoal` that does not know the subcommand.
-const USAGE: i32 = 2;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Hello {
@@ -112,20 +110,17 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// Returns once the probe listens. `None` if the server's Shoal is too old to have one.
-    pub(super) async fn start(login: &RootLogin) -> io::Result<Option<Self>> {
+    /// Returns once the probe listens.
+    pub(super) async fn start(login: &RootLogin) -> io::Result<Self> {
         let mut ssh = login.command(&format!("shoal {VERB}")).spawn()?;
         let (input, output) = ssh.stdin.take().zip(ssh.stdout.take()).expect("both are piped");
         let mut output = lines(output);
         if let Some(hello) = receive::<Result<Hello, String>>(&mut output).await? {
-            return Ok(Some(Self { hello: hello.map_err(io::Error::other)?, ssh, input, output }));
+            return Ok(Self { hello: hello.map_err(io::Error::other)?, ssh, input, output });
         }
         drop(input);
         let ended = ssh.wait_with_output().await?;
-        match ended.status.code() {
-            Some(USAGE) => Ok(None),
-            _ => Err(io::Error::other(format!("{} ({})", String::from_utf8_lossy(&ended.stderr).trim(), ended.status))),
-        }
+        Err(io::Error::other(format!("{} ({})", String::from_utf8_lossy(&ended.stderr).trim(), ended.status)))
     }
 
     /// Makes all attempts at once, and returns their outcomes in the same order.

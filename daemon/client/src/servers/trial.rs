@@ -22,10 +22,10 @@ pub(super) async fn of_new_cluster(
     attendance: Attendance,
 ) -> Result<Vec<Option<IpAddr>>, Error> {
     let (facts, others) = (Vec::from_iter(servers.iter().map(|it| &it.facts)), &servers[1..]);
-    let probes = if others.is_empty() { None } else { start(servers, attendance).await? };
-    let Some(mut probes) = probes else {
-        return Ok([address::untried(&facts, subnet)].into_iter().chain(untried(others, subnet)).collect());
-    };
+    if others.is_empty() {
+        return Ok(vec![address::untried(&facts, subnet)]);
+    }
+    let mut probes = start(servers, attendance).await?;
     let (first, of_others) = probes.split_first_mut().expect("each server has a probe");
     let candidates = first.hello.advertised.map_or_else(|| address::candidates(&facts, subnet), |ip| vec![ip]);
     let attempt = |ip| Attempt { to: SocketAddr::new(ip, first.hello.port), token: Some(first.hello.token) };
@@ -53,8 +53,10 @@ pub(super) async fn of_joining(
     advice: &str,
     attendance: Attendance,
 ) -> Result<Vec<Option<IpAddr>>, Error> {
-    let probes = if servers.is_empty() { None } else { start(servers, attendance).await? };
-    let Some(mut probes) = probes else { return Ok(untried(servers, subnet).collect()) };
+    if servers.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut probes = start(servers, attendance).await?;
     let trials = towards(&[Attempt { to: manager, token: None }], servers, &mut probes, subnet).await?;
     join_all(probes.into_iter().map(Probe::end)).await;
     let Some(best) = address::best(&trials) else {
@@ -69,20 +71,14 @@ pub(super) async fn of_joining(
     Ok(advertised(best).collect())
 }
 
-/// `None` if a server has no probe.
-async fn start(servers: &[&Server], attendance: Attendance) -> Result<Option<Vec<Probe>>, Error> {
+async fn start(servers: &[&Server], attendance: Attendance) -> Result<Vec<Probe>, Error> {
     attendance.note("trying the servers' addresses");
     let mut probes = Vec::new();
     // One after the other, because an ssh that shares no login may have questions for the user.
     for server in servers {
-        let Some(probe) = Probe::start(&server.login).await.map_err(|error| failed(server, &error))? else {
-            attendance.note(&format!("warning: {} has an older Shoal, so no address is tried", server.to));
-            join_all(probes.into_iter().map(Probe::end)).await;
-            return Ok(None);
-        };
-        probes.push(probe);
+        probes.push(Probe::start(&server.login).await.map_err(|error| failed(server, &error))?);
     }
-    Ok(Some(probes))
+    Ok(probes)
 }
 
 /// Has each server make the attempts, and returns a trial for each attempt.
@@ -126,10 +122,6 @@ async fn back(trials: &mut [Trial], first: &mut Probe, others: &[Probe]) -> io::
 
 fn advertised(trial: &Trial) -> impl Iterator<Item = Option<IpAddr>> {
     trial.ways.iter().flatten().map(|way| Some(way.own))
-}
-
-fn untried(servers: &[&Server], subnet: Option<IpNet>) -> impl Iterator<Item = Option<IpAddr>> {
-    servers.iter().map(move |it| address::of_other(&it.facts, None, subnet).filter(|_| !it.facts.advertises))
 }
 
 fn warn(best: &Trial, trials: &[Trial], servers: &[&Server], attendance: Attendance) {
