@@ -23,7 +23,10 @@ impl pb::ServiceSpec {
         let sidecars = self.sidecars.iter_mut().filter_map(|it| it.container.as_mut());
         self.container.iter_mut().chain(sidecars).for_each(fill_container);
         if self.job.is_some() && self.restart.get_or_insert_default().condition.is_empty() {
-            self.restart.get_or_insert_default().condition = RestartCondition::OnFailure.to_string();
+            let restart = self.restart.get_or_insert_default();
+            let has_limits = *restart != pb::RestartPolicy::default();
+            restart.condition =
+                if has_limits { RestartCondition::OnFailure } else { RestartCondition::None }.to_string();
         }
         if let Some(restart) = &mut self.restart {
             let usual = pb::RestartPolicy::from(RestartPolicy::default());
@@ -78,7 +81,7 @@ mod tests {
         let container = Some(pb::ContainerSpec { files: vec![pb::FileMount::default()], ..Default::default() });
         let mut asked = pb::ServiceSpec { container, job: Some(pb::Job::default()), ..Default::default() };
         asked.fill_defaults(|| Some(spec(None)));
-        assert_eq!((asked.mode, asked.restart.unwrap().condition.as_str()), (Some(Mode::Replicas(2)), "on-failure"));
+        assert_eq!((asked.mode, asked.restart.unwrap().condition.as_str()), (Some(Mode::Replicas(2)), "none"));
         assert_eq!(asked.container.unwrap().files[0].mode, Some(0o444));
     }
 

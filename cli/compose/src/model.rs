@@ -43,8 +43,6 @@ keys! {
         pub waits_for_health: bool,
         pub stays_on_data: bool,
         pub has_failure_action: bool,
-        /// Whether it is a job whose file names no restart condition, so that a stack's first deploy may retry it.
-        pub leaves_restart_open: bool,
         pub always_pulls: bool,
         pub never_pulls: bool,
         /// Braces that name no node, service or task are no template.

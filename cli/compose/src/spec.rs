@@ -57,6 +57,9 @@ impl Stack {
             spec.job.as_mut().ok_or_else(no_job)?.schedule = Some(schedule.value.clone());
         }
         if let Some(given) = &deploy.restart_policy {
+            if given.delay.is_some() || given.max_attempts.is_some() || given.window.is_some() {
+                spec.allow_restarts();
+            }
             let restart = &mut spec.restart;
             restart.condition = given.condition.unwrap_or(restart.condition);
             restart.delay = given.delay.unwrap_or(restart.delay);

@@ -53,8 +53,6 @@ pub(crate) fn translate(tree: &mut Node, around: &Surroundings, loader: &mut Loa
         // may have done half of its work.
         let mode = service.get("deploy.mode").and_then(Node::as_text);
         let is_job = mode.map_or(awaited.contains(key), |mode| mode.ends_with("-job"));
-        let has_restart = service.get("restart").or(service.get("deploy.restart_policy")).is_some();
-        choose(service, "leaves_restart_open", is_job && !has_restart);
         if service.get("restart").is_none() {
             *service.slot("restart") = Node::text(if is_job { "no" } else { "on-failure" }, &service.at.clone());
         }

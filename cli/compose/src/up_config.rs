@@ -70,9 +70,6 @@ fn restore_choices(service: &mut Node) {
             *service.slot("pull_policy") = Node::text(policy, &choices.at);
         }
     }
-    if is_chosen("leaves_restart_open") {
-        service.slot("deploy").take("restart_policy");
-    }
     // Batches double only if the file names no order.
     if is_chosen("doubles") {
         service.slot("deploy.update_config").take("order");

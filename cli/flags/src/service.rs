@@ -237,6 +237,9 @@ fn settle(spec: &mut Spec, s: &Settings) -> Result<(), Usage> {
     set(&mut spec.resources.reservations.nano_cpus, s.reserve_cpu);
     set(&mut spec.resources.reservations.memory_bytes, s.reserve_memory);
     set(&mut spec.resources.pids_limit, s.limit_pids);
+    if s.restart_delay.is_some() || s.restart_max_attempts.is_some() || s.restart_window.is_some() {
+        spec.allow_restarts();
+    }
     set(&mut spec.restart.condition, s.restart_condition);
     set(&mut spec.restart.delay, s.restart_delay);
     set(&mut spec.restart.max_attempts, s.restart_max_attempts);

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use super::{Mode, RestartCondition, ServiceSpec, UpdatePolicy};
 use crate::Invalid;
 
-/// Makes a service a job: each slot runs until one of its tasks has ended with exit code 0. The slots run again only
-/// when the task spec changes.
+/// Makes a service a job: each slot runs one task, or with a restart policy until one has ended with exit code 0. The slots
+/// run again only when the task spec changes.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Job {
@@ -18,6 +18,18 @@ pub struct Job {
 }
 
 impl<N> ServiceSpec<N> {
+    /// Whether this is a job without restarts. Its task may have done half of its work, so nothing but a user repeats it.
+    pub fn starts_once(&self) -> bool {
+        self.job.is_some() && self.restart.condition == RestartCondition::None
+    }
+
+    /// For a user who has given a part of a restart policy, but no condition.
+    pub fn allow_restarts(&mut self) {
+        if self.starts_once() {
+            self.restart.condition = RestartCondition::OnFailure;
+        }
+    }
+
     /// Refuses settings that mean nothing for a job.
     pub(super) fn check_job(&self) -> Result<(), Invalid> {
         let Some(job) = &self.job else { return Ok(()) };

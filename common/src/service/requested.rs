@@ -17,7 +17,7 @@ impl ServiceSpec<String> {
             networks: Vec::new(),
             container: ContainerSpec::new(image),
             resources: Default::default(),
-            restart: if is_job { RestartPolicy { condition: RestartCondition::OnFailure, ..restart } } else { restart },
+            restart: if is_job { RestartPolicy { condition: RestartCondition::None, ..restart } } else { restart },
             placement: Default::default(),
             update: UpdatePolicy::default(),
             publish: Vec::new(),

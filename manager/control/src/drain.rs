@@ -19,7 +19,8 @@ pub struct Stopped<'a> {
     pub is_last: bool,
 }
 
-/// The live tasks that data, constraints or a global service tie to the node. With `force`: all of its live tasks.
+/// The live tasks that data, constraints or a global service tie to the node, but for jobs that start once, which finish
+/// there. With `force`: all of its live tasks.
 pub fn stopped<'a>(state: &'a State, node: &Node, force: bool) -> Vec<Stopped<'a>> {
     let live = state.tasks_of_node(node.id).filter(|task| task.is_live());
     let why = |task| tie(state, node, task).or_else(|| force.then(|| "the drain is forced".to_owned()));
@@ -69,6 +70,9 @@ fn is_lasting_replica(state: &State, task: &Task) -> bool {
 fn tie(state: &State, node: &Node, task: &Task) -> Option<String> {
     let service = state.services.get(&task.service)?;
     let (spec, host) = (service.spec_at(task.spec_version).unwrap_or(&service.spec), &node.description.hostname);
+    if service.spec.starts_once() {
+        return None;
+    }
     if matches!(task.slot, Slot::Node(_)) {
         return Some("its service is global".to_owned());
     }

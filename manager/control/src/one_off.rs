@@ -17,11 +17,6 @@ pub fn expires(service: &Service, state: &State) -> Option<Timestamp> {
     task.status.state.is_terminal().then(|| task.status.since + kept_for)
 }
 
-/// Whether the service is a one-off whose task has got a host.
-pub(crate) fn has_begun(service: &Service, state: &State) -> bool {
-    service.spec.one_off_of().is_some() && state.tasks_of_service(service.id).any(|task| task.node.is_some())
-}
-
 /// The host of a one-off without claims. A single writer of shared storage binds it, because locks often hold only within one
 /// kernel. Otherwise it is a host that `fits` and has run the base, and so has its image.
 pub(crate) fn host(service: &Service, state: &State, fits: impl Fn(NodeId) -> bool) -> Option<NodeId> {

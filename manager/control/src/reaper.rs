@@ -8,6 +8,7 @@ use crate::{
     board::TaskView,
     draft::Draft,
     history::{SlotHistory, is_attempt},
+    restart::is_only_start,
 };
 
 /// How many ended tasks are kept for each slot; the newest stay.
@@ -37,9 +38,12 @@ pub(crate) fn clear<'s, 'a: 's>(
     let limit_per_slot = limit.map_or(usual, |limit| limit.max(1) as usize);
     for history in kept.filter(|history| history.tasks().len() > limit_per_slot) {
         let (mut ended, mut counted, last) = (0, 0, history.last().task);
+        let placed = history.tasks().iter().rfind(|view| view.task.node.is_some()).map_or(last.id, |view| view.task.id);
         for view in history.tasks().iter().rev().filter(|view| view.task.status.state.is_terminal()) {
             let an_attempt = is_attempt(last.spec_version, view);
-            let is_needed = view.task.id == last.id || needed.contains(&view.task.id);
+            let is_needed = view.task.id == last.id
+                || needed.contains(&view.task.id)
+                || (view.task.id == placed && is_only_start(service, service.spec_version, view.task));
             if ended >= limit_per_slot && !is_needed && !(an_attempt && counted < attempts) {
                 draft.forget(TaskChange::Forget { task: view.task.id });
             }

@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use shoal_common::{
     LogIndex, TaskId, Timestamp,
-    service::{DEPENDENCY_START_TIME, RestartCondition, RestartPolicy},
+    service::{RestartCondition, RestartPolicy},
     task::TaskState,
 };
-use shoal_state::Service;
+use shoal_state::{Service, Task};
 
 use crate::{
     board::TaskView,
@@ -65,9 +65,15 @@ pub(crate) fn may_be_repeated(service: &Service, view: TaskView<'_>, history: &S
     policy.condition != RestartCondition::None && !exhausted(view, policy, history)
 }
 
-/// Decides what follows the end of one task. A task that the managers ended, that was lost with its node or that had
-/// another version is replaced at once. So is one that failed before the present update began. For any other, the
-/// service's policy decides.
+/// Whether this task uses up the only start that its slot has with this version. Any task with a host counts, because
+/// the managers cannot know how far it has come.
+pub(crate) fn is_only_start(service: &Service, version: LogIndex, task: &Task) -> bool {
+    service.spec.starts_once() && task.spec_version == version && task.node.is_some()
+}
+
+/// Decides what follows the end of one task. A job that starts once gets no other. Otherwise a task that the managers ended,
+/// that was lost with its node or that had another version is replaced at once. So is one that failed before the present
+/// update began. For any other, the service's policy decides.
 pub(crate) fn after(
     ended: TaskView<'_>,
     service: &Service,
@@ -76,14 +82,15 @@ pub(crate) fn after(
     now: Timestamp,
 ) -> Replace {
     let (task, policy) = (ended.task, &service.spec.restart);
+    if history.tasks().iter().any(|view| is_only_start(service, version, view.task)) {
+        return Replace::Never;
+    }
     if !ended.ended_by_itself() || task.spec_version != version {
         return Replace::Now;
     }
     let is_earlier = service.update_under_way().is_some_and(|it| task.id <= it.after);
-    let is_early = |began: Timestamp| task.status.since.since(began) < DEPENDENCY_START_TIME;
     let retry = match task.status.state {
         TaskState::Complete => policy.condition == RestartCondition::Any,
-        TaskState::Failed if service.retried_since.is_some_and(is_early) => true,
         TaskState::Failed | TaskState::Rejected if !is_earlier => policy.condition != RestartCondition::None,
         // Its host ended it, so the program needs no pause and has used no attempt.
         TaskState::Shutdown if policy.condition == RestartCondition::None => false,

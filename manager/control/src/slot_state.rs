@@ -56,7 +56,9 @@ pub fn slot_states(
             last.insert(task.slot, task);
         }
     }
-    last.retain(|slot, task| task.desired == DesiredState::Running && is_wanted(*slot, service, state));
+    let counts =
+        |task: &Task| task.desired == DesiredState::Running || (service.spec.starts_once() && is_blocked(task));
+    last.retain(|slot, task| counts(task) && is_wanted(*slot, service, state));
     let missing = match service.spec.mode {
         Mode::Replicated { .. } if !last.is_empty() => {
             (wanted_slots(state, service) as usize).saturating_sub(filled.len())

@@ -265,8 +265,6 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
     let policies = asked.policies.into_iter().map(policy).collect::<Result<_, Invalid>>()?;
     let is_partial = asked.is_partial && !asked.prune;
     let is_deployed = |name: &&String| services.iter().any(|it| it.spec.name.as_str() == *name);
-    let retried = asked.retried_jobs.iter();
-    let retried = retried.filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
     let recreated = asked.recreated.iter().filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
     let renewed = asked.renewed.iter().filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
     let copies = asked.copies.into_iter().map(sent).collect::<Result<_, _>>()?;
@@ -278,7 +276,7 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
         policies,
         is_partial,
         is_for_one_off: is_partial && asked.is_for_one_off,
-        retried,
+        retried: Default::default(),
         copies,
         project,
         recreated,

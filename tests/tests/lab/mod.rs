@@ -33,6 +33,7 @@ mod logs;
 mod machines;
 mod marks;
 mod members;
+mod migrations;
 mod networks;
 mod notify;
 mod options;

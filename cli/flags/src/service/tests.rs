@@ -141,7 +141,7 @@ fn each_flag_of_create_sets_its_field_alone() {
         }),
         ("--mode replicated-job --replicas 5 --max-concurrent 2 --schedule @daily", |s| {
             (s.mode, s.job) = (Some(Mode::Replicas(5)), Some(pb::Job { max_concurrent: 2, schedule: "@daily".into() }));
-            s.restart.as_mut().expect("some").condition = "on-failure".into();
+            s.restart.as_mut().expect("some").condition = "none".into();
         }),
         ("--service-port http=80", |s| {
             c(s).ports = vec![pb::NamedPort { name: "http".into(), port: 80, protocol: "tcp".into() }];

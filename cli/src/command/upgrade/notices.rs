@@ -3,6 +3,8 @@
 //!
 //! Each rule of this release that changes something that runs adds its notices to [`of_cluster`]. The next release removes them.
 
+mod jobs;
+
 use serde::Serialize;
 use shoal_common::{
     health::HealthTest,
@@ -61,7 +63,7 @@ impl fmt::Display for Notice {
 
 pub(super) fn of_cluster(Answers { services }: &Answers) -> Vec<Notice> {
     let later = |it: Notice| Notice { change: format!("from the next 'up' on, {}", it.change), ..it };
-    changed_defaults(services, &|_, _| true).into_iter().map(later).collect()
+    changed_defaults(services, &|_, _| true).into_iter().map(later).chain(jobs::notice(services)).collect()
 }
 
 /// The changed defaults that take effect if `up` deploys these specs. `present` are the cluster's services.
@@ -219,6 +221,7 @@ mod tests {
     /// Swarm's restarts, health checks and words are those of 0.2.
     fn deployed(keys: &str, labels: &[(&str, &str)]) -> pb::Service {
         let mut spec = spec(keys, Dialect::Swarm);
+        spec.allow_restarts();
         spec.labels.extend(labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
         pb::Service { spec: Some(spec.into()), ..Default::default() }
     }
@@ -261,6 +264,15 @@ mod tests {
         let mut alone = deployed("init: true", OF_0_2);
         alone.spec.as_mut().unwrap().labels.clear();
         assert_eq!(of_cluster(&Answers { services: vec![of_stack, alone] }), []);
+    }
+
+    #[test]
+    fn a_job_of_stack_deploy_is_listed_unless_its_file_limits_the_restarts() {
+        for (policy, lines) in [("", &["{condition: on-failure}"][..]), (", restart_policy: {max_attempts: 2}", &[])] {
+            let keys = format!("deploy: {{mode: replicated-job{policy}}}");
+            let services = vec![pb::Service { discards_unnamed: true, ..deployed(&keys, OF_0_2) }];
+            assert_advises(&of_cluster(&Answers { services }), lines, &keys);
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Jobs: their tasks run until they are complete, a limited number at a time.
 
 use shoal_common::{Timestamp, service::Mode, task::Slot};
-use shoal_state::{Service, State, TaskChange};
+use shoal_state::{Service, State, Task, TaskChange};
 
 use crate::{
     board::TaskView,
@@ -34,12 +34,14 @@ pub(super) fn end_run(service: &Service, state: &State, now: Timestamp, draft: &
     }
 }
 
-/// Whether the next run may begin when it is due: the last one is over, none of its tasks can start, or only hosts are left
-/// on which a global job fails again and again.
+/// Whether the next run may begin when it is due: the last one is over, none of its tasks can start or be heard of, or only
+/// hosts are left on which a global job fails again and again.
 pub fn may_run_again(service: &Service, state: &State, now: Timestamp) -> bool {
     let live =
         || state.tasks_of_service(service.id).filter(|task| task.is_live() && !is_cut_off(&TaskView::of(state, task)));
-    let is_stuck = live().next().is_some() && live().all(|task| task.node.is_none() && !task.status.message.is_empty());
+    let is_unplaced = |task: &Task| task.node.is_none() && !task.status.message.is_empty();
+    let is_unknown = |task: &Task| service.spec.starts_once() && state.silent_node(task).is_some();
+    let is_stuck = live().next().is_some() && live().all(|task| is_unplaced(task) || is_unknown(task));
     is_stuck || are_slots_over(service, state, now, keeps_failing)
 }
 

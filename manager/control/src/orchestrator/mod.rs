@@ -33,14 +33,14 @@ use crate::{
     board::{Board, TaskView},
     draft::Draft,
     history::SlotHistory,
-    reaper, release,
+    reaper, release, restart,
 };
 use budget::Budget;
 use goal::{Cause, Goal, at_version};
 use hosts::Hosts;
 use order::Turn;
 use rebalance::Next;
-use replace::{Replacer, Standing};
+use replace::{Replacer, STARTS_ONCE, Standing};
 use update::{Progress, Trial, Update};
 
 /// What the next decision on a service depends on, besides its spec, the ends of its tasks and their nodes.
@@ -157,8 +157,15 @@ fn adapt<'a>(
         Mode::Replicated { replicas } => replicated::slots(service, histories, replicas, state),
         Mode::Global => global::slots(service, histories, state),
     };
-    for (history, why) in slots.surplus.iter().chain(&slots.vacated) {
+    for (history, why) in &slots.surplus {
         history.live().for_each(|view| end(&view, why, board, draft));
+    }
+    for (view, why) in slots.vacated.iter().flat_map(|(history, why)| history.live().map(move |view| (view, why))) {
+        if !service.spec.is_stopped() && restart::is_only_start(service, service.spec_version, view.task) {
+            draft.explain(view.task.id, view.silent, || format!("stays although {why}: {STARTS_ONCE}"));
+        } else {
+            end(&view, why, board, draft);
+        }
     }
     let update = Update::of(service, now);
     let trial = |history: &SlotHistory<'_, '_>| {

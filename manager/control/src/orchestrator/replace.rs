@@ -40,6 +40,8 @@ use crate::{
 /// learn of both changes before the new host learns of either. Each host would then forward connections to the other.
 const OVERLAP: Duration = Duration::from_secs(1);
 
+pub(super) const STARTS_ONCE: &str = "a job without a restart policy starts only once";
+
 /// How a slot stands after a decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Standing {
@@ -83,13 +85,31 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         if let Some(next) = history.successor() {
             return self.prove(task, next, goal);
         }
+        let is_only_start = |view: &TaskView<'_>| restart::is_only_start(self.service, goal.version, view.task);
         if task.is_pending() {
+            // A restart policy has asked for this task, and is gone now. Or a leader of 0.4 has created it after a drain.
+            if history.tasks().iter().any(is_only_start) {
+                self.draft.push(TaskChange::Shutdown { task: task.task.id, why: STARTS_ONCE.to_owned() });
+                return Standing::Moving;
+            }
             return self.assign(task, goal);
         }
         let newest = history.newest();
         let cause = goal.missed_by(self.service, &task);
         match cause {
             None if !task.silent => Standing::Settled,
+            _ if is_only_start(&task) && task.silent => {
+                let host = task.task.node.map(|node| self.state.node_name(node)).unwrap_or_default();
+                self.block(
+                    task,
+                    None,
+                    format!("{STARTS_ONCE}; if the host is lost, 'shoal node rm {host}' fails the task"),
+                )
+            }
+            _ if is_only_start(&task) => {
+                self.draft.explain(task.task.id, false, || stays(task, cause, STARTS_ONCE));
+                Standing::Moving
+            }
             _ if task.task.awaits_stop() && !task.silent => {
                 self.draft.explain(task.task.id, false, || "it is unhealthy, and its host has to stop it".to_owned());
                 Standing::Moving

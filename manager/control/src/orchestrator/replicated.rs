@@ -27,6 +27,7 @@ use super::Slots;
 use crate::{
     board::TaskView,
     history::SlotHistory,
+    restart,
     scheduler::branch::{self, Path},
     slot_data::is_tied,
 };
@@ -86,7 +87,10 @@ fn rank(service: &Service, history: &SlotHistory<'_, '_>, state: &State) -> Opti
         return Some(if history.live().any(|view| view.serves()) { Rank::Running } else { Rank::OnItsWay });
     }
     let is_replaced = state.preparations.contains_key(&(service.id, history.slot()));
-    let awaits = history.last().task.desired == DesiredState::Running || is_replaced;
+    // The history is what keeps such a job from starting again.
+    let has_started =
+        history.tasks().iter().any(|view| restart::is_only_start(service, service.spec_version, view.task));
+    let awaits = history.last().task.desired == DesiredState::Running || is_replaced || has_started;
     awaits.then_some(Rank::Empty)
 }
 

@@ -118,10 +118,6 @@ impl<'v> Data<'v> {
     /// The only hosts on which the next task of the slot may run, or `None` for any host. An error says why it may run
     /// nowhere.
     pub(crate) fn hosts(&self, slot: Slot) -> Result<Option<BTreeSet<NodeId>>, String> {
-        // A drain or a reboot would start any other job again.
-        if crate::one_off::has_begun(self.service, self.state) {
-            return Err("a one-off command is not repeated".to_owned());
-        }
         let fits = |id| {
             let node = self.state.nodes.get(&id);
             node.is_some_and(|it| super::filter::standing(self.state, it, &self.service.spec.placement).is_ok())

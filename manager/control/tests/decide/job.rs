@@ -1,10 +1,12 @@
 use std::time::Duration;
 
 use shoal_common::{
-    ServiceId,
+    NodeId, ServiceId, TaskId,
+    node::{Availability, Liveness},
     service::{Job, Mode, RestartCondition, ServiceSpec},
     task::TaskState,
 };
+use shoal_control::{SlotState, explain, may_run_again, slot_states};
 use shoal_state::Command;
 
 use crate::lab::Lab;
@@ -165,4 +167,91 @@ fn a_slot_or_a_host_that_is_added_between_two_runs_waits_for_the_next() {
         assert_eq!(lab.tasks(job).len(), first);
         assert_eq!(run(&mut lab), first + 1);
     }
+}
+
+/// A job without restarts, with its task that runs, and the host of that task.
+fn migration(mode: Mode, schedule: Option<&str>) -> (Lab, ServiceId, TaskId, u64) {
+    let (mut lab, job) = lab(1, 0, |spec| {
+        (spec.mode, spec.restart.condition) = (mode, RestartCondition::None);
+        spec.job.as_mut().unwrap().schedule = schedule.map(str::to_owned);
+    });
+    if schedule.is_some() {
+        lab.propose(Command::RunJob { service: job, due: lab.now }).unwrap();
+    }
+    lab.settle();
+    let task = *lab.running(job).last().unwrap();
+    let (id, host) = (task.id, task.node.unwrap().0);
+    (lab, job, id, host)
+}
+
+fn ids(lab: &Lab, job: ServiceId) -> Vec<TaskId> {
+    lab.tasks(job).iter().filter(|task| task.node.is_some()).map(|task| task.id).collect()
+}
+
+const ONE: Mode = Mode::Replicated { replicas: 1 };
+
+#[test]
+fn a_job_without_restarts_finishes_on_a_host_that_is_drained_or_silent_for_a_while() {
+    for (mode, is_drain) in [(ONE, true), (ONE, false), (Mode::Global, true), (Mode::Global, false)] {
+        let (mut lab, job, task, host) = migration(mode, None);
+        let before = ids(&lab, job);
+        if is_drain {
+            assert_eq!(lab.drain(host, false), []);
+        } else {
+            lab.liveness(host, Liveness::Down);
+        }
+        lab.settle_in_time();
+        assert!(lab.state.tasks[&task].is_live() && lab.reasons(job).len() == 1, "{:?}", lab.reasons(job));
+        lab.liveness(host, Liveness::Ready);
+        lab.report(task, TaskState::Complete);
+        lab.availability(host, Availability::Active);
+        lab.settle_in_time();
+        assert_eq!((ids(&lab, job), ended(&lab, job, TaskState::Complete)), (before, 1), "{mode:?} {is_drain}");
+    }
+}
+
+#[test]
+fn a_job_without_restarts_fails_with_a_forced_drain_or_a_lost_host_until_a_user_runs_it_again() {
+    for is_drain in [true, false] {
+        let (mut lab, job, task, host) = migration(ONE, None);
+        if is_drain {
+            assert_eq!(lab.drain(host, true), [task]);
+        } else {
+            lab.liveness(host, Liveness::Down);
+            lab.propose(Command::LeaveCluster { node: NodeId(host) }).unwrap();
+        }
+        lab.settle_in_time();
+        let (service, state) = (lab.service(job), &lab.state);
+        let states = slot_states(service, state, &explain(service, state, lab.now));
+        assert_eq!((ids(&lab, job), states), (vec![task], [(task, SlotState::Ended)].into()), "{is_drain}");
+        lab.update(job, |spec| spec.forced += 1);
+        lab.settle_in_time();
+        assert_eq!(lab.running(job).len(), 1);
+    }
+}
+
+#[test]
+fn a_retry_that_waits_for_a_host_ends_with_the_restart_policy() {
+    let (mut lab, job) = lab(1, 0, |_| {});
+    lab.settle();
+    (1..=3).for_each(|host| drop(lab.drain(host, true)));
+    lab.settle_in_time();
+    assert!(lab.live(job)[0].node.is_none());
+    let before = ids(&lab, job);
+    lab.update(job, |spec| spec.restart.condition = RestartCondition::None);
+    lab.availability(1, Availability::Active);
+    lab.settle_in_time();
+    assert_eq!((ids(&lab, job), lab.live(job).len()), (before, 0));
+}
+
+#[test]
+fn a_scheduled_run_on_a_silent_host_does_not_block_the_next() {
+    let (mut lab, job, task, host) = migration(ONE, Some("* * * * *"));
+    assert!(!may_run_again(lab.service(job), &lab.state, lab.now));
+    lab.liveness(host, Liveness::Down);
+    lab.settle_in_time();
+    assert!(ids(&lab, job) == [task] && may_run_again(lab.service(job), &lab.state, lab.now));
+    lab.propose(Command::RunJob { service: job, due: lab.now }).unwrap();
+    lab.settle_in_time();
+    assert!(lab.running(job).iter().any(|it| it.id != task));
 }

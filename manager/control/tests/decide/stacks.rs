@@ -79,38 +79,20 @@ pub(crate) fn has(text: &str, part: &str) {
     assert!(text.contains(part), "expected {part:?} in {text:?}");
 }
 
-/// Deploys a database and its migration, which fails each time. Returns how often it ran.
-fn runs_of_a_failing_migration(lab: &mut Lab, image: &str, is_retried: bool) -> usize {
-    let mut job = with_image(image, spec("shop_migrate", 1));
-    (job.job, job.restart.condition) = (Some(Default::default()), RestartCondition::None);
-    let (db, name) = (service("shop_db", 1, vec![mount("tables")]), job.name.clone());
-    let mut command = deploy(&[&db, &job], false);
-    let Command::DeployStack { spec, .. } = &mut command else { unreachable!() };
-    spec.services[1].after = vec![(db.name.clone(), Milestone::Started)];
-    spec.retried.extend(is_retried.then_some(name));
-    lab.propose(command).unwrap();
-    // The pull of the database's image does not count.
-    lab.lead_on();
-    lab.pass(HOUR);
-    let mut runs = 0;
-    loop {
-        lab.settle_in_time();
-        let Some(task) = lab.running(id(lab, "shop_migrate")).first().map(|task| task.id) else { return runs };
-        lab.report(task, TaskState::Failed);
-        runs += 1;
-        assert!(runs < 50, "it is retried for ever");
-    }
-}
-
 #[test]
-fn only_a_first_migration_without_earlier_data_is_retried_and_only_for_a_while() {
-    assert_eq!(runs_of_a_failing_migration(&mut Lab::new(1), "one", false), 1);
-    let mut lab = Lab::new(1);
-    assert!(runs_of_a_failing_migration(&mut lab, "one", true) > 5);
-    assert_eq!(runs_of_a_failing_migration(&mut lab, "two", true), 1, "a later deploy");
-    lab.propose(Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
+fn a_failed_first_migration_is_not_repeated_although_the_last_release_has_asked_for_that() {
+    let mut job = spec("shop_migrate", 1);
+    (job.job, job.restart.condition) = (Some(Default::default()), RestartCondition::None);
+    let (mut lab, cache) = (Lab::new(1), service("shop_cache", 1, Vec::new()));
+    let mut command = deploy(&[&cache, &job], false);
+    let Command::DeployStack { spec, .. } = &mut command else { unreachable!() };
+    spec.services[1].after = vec![(cache.name.clone(), Milestone::Started)];
+    spec.retried.insert(job.name.clone());
+    lab.propose(command).unwrap();
     lab.settle_in_time();
-    assert_eq!(runs_of_a_failing_migration(&mut lab, "two", true), 1, "the volume is still there");
+    lab.report(lab.running(id(&lab, "shop_migrate"))[0].id, TaskState::Failed);
+    lab.settle_in_time();
+    assert_eq!(lab.tasks(id(&lab, "shop_migrate")).len(), 1);
 }
 
 #[test]

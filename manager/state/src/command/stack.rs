@@ -30,7 +30,7 @@ pub struct StackSpec {
     /// Whether this part only adds what a one-off needs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_for_one_off: bool,
-    /// The jobs whose file does not forbid a restart. See [`crate::Service::retried_since`].
+    /// Only entries of 0.4 name any job here. See [`crate::Service::retried_since`].
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub retried: BTreeSet<Name>,
     /// The files of writable copies. Each counts if one of the services mounts that upload there.

@@ -89,8 +89,7 @@ pub struct Service {
     /// Set until the first task serves, if the service was created for requests that other services got.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pending_routes: Option<PendingRoutes>,
-    /// When a job of a stack's first deploy began, if that stack had no data. It can spoil nothing, so its failures
-    /// are retried for [`shoal_common::service::DEPENDENCY_START_TIME`], whatever its policy says.
+    /// When a job of a stack's first deploy began. Only entries of 0.4 set it, and only its leaders read it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retried_since: Option<Timestamp>,
 }

@@ -234,7 +234,8 @@ async fn start_one(
 ) -> Result<(), Failure> {
     let start = |spec: &mut pb::ServiceSpec, found: &pb::Service| {
         // A changed secret has begun to replace the tasks already.
-        let needs_force = !projects::is_stopped(spec) || (found.has_completed_before && spec.job.is_none());
+        let needs_force =
+            !projects::is_stopped(spec) || runs_once(spec) || (found.has_completed_before && spec.job.is_none());
         spec.forced += u64::from(needs_force && versions.get(&found.id) == Some(&found.spec_version));
         projects::alter(spec, ServiceSpec::start)?;
         edited.put_into(spec);

@@ -1,9 +1,7 @@
 //! What `up` gives a service where its file is silent. It depends only on the file, and never on what is deployed.
 
 use shoal_common::setting::{self, REPLACE_UNHEALTHY, RESOLVE_SELF};
-use shoal_compose::Stack;
 use shoal_flags::service::Spec;
-use shoal_proto::pb;
 
 pub(super) fn apply(specs: &mut [Spec]) {
     for spec in specs {
@@ -14,12 +12,6 @@ pub(super) fn apply(specs: &mut [Spec]) {
             REPLACE_UNHEALTHY.turn_on_by_default(&mut spec.labels);
         }
     }
-}
-
-/// The jobs that `up` does not repeat only because they may have done half of their work.
-pub(super) fn retried_jobs(request: &pb::DeployStackRequest, stack: &Stack) -> Vec<String> {
-    let jobs = request.services.iter().filter(|spec| spec.job.is_some()).map(|spec| spec.name.clone());
-    jobs.filter(|name| stack.project.services[name].up.leaves_restart_open).collect()
 }
 
 #[cfg(test)]

@@ -142,7 +142,6 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
     request.is_partial = !a.services.is_empty() && !a.prune;
-    request.retried_jobs = defaults::retried_jobs(&request, &stack);
     request.commit = history::commit(files.directory());
     request.copies = packed.iter().filter_map(|it| it.copy.clone()).collect();
     recreate::by_flags(&mut request, a, &deployed.claims);

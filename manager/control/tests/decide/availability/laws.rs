@@ -6,6 +6,7 @@
 //! - **C.** A stop-first slot with data never has two running processes on that data.
 //! - **D.** A slot never starts on other data than its own.
 //! - **E.** At rest, each slot has reached its goal or says why not. Once all is repaired, each has reached it.
+//! - **J.** A slot of a job without restarts gives a host one task, until a user changes the job.
 //!
 //! The tasks that a drain names or forces end by the user's command, and not by a decision.
 
@@ -15,7 +16,7 @@ use shoal_common::{
     LogIndex, ServiceId, TaskId, Timestamp,
     data::SlotName,
     node::{Availability, Liveness},
-    service::{Mode, UpdateOrder, UpdateState},
+    service::{Mode, RestartCondition, UpdateOrder, UpdateState},
     task::{Slot, TaskState},
 };
 use shoal_control::explain;
@@ -41,6 +42,8 @@ pub(super) struct Ledger {
     awaits_choice: BTreeSet<ServiceId>,
     /// The tasks of which a drain has told its user that they stop.
     pub(super) listed: BTreeSet<TaskId>,
+    /// The slots of jobs without restarts in which a task has got a host.
+    started: BTreeSet<(ServiceId, Slot, LogIndex)>,
     /// How many tasks decisions have ended.
     pub(super) ended: usize,
 }
@@ -62,6 +65,7 @@ fn update_state(service: &Service) -> Option<UpdateState> {
 impl Ledger {
     /// Called before a user changes a service.
     pub(super) fn note_update(&mut self, state: &State, id: ServiceId) {
+        self.started.retain(|(service, ..)| *service != id);
         let service = &state.services[&id];
         if service.unfinished_update().is_none() {
             match service.update.is_some() || serving(service, state) > 0 {
@@ -81,6 +85,13 @@ impl Ledger {
     }
 
     pub(super) fn check_decision(&mut self, before: &State, after: &State) -> Result<(), String> {
+        let runs_once = |it: &&Service| it.spec.job.is_some() && it.spec.restart.condition == RestartCondition::None;
+        for task in before.services.values().filter(runs_once).flat_map(|job| after.tasks_of_service(job.id)) {
+            let is_placed = task.node.is_some() && before.tasks.get(&task.id).is_none_or(|it| it.node.is_none());
+            if is_placed && !self.started.insert((task.service, task.slot, task.spec_version)) {
+                return Err(format!("law J: {} starts a second time", task.name()));
+            }
+        }
         for service in before.services.values().filter(|service| service.spec.job.is_none()) {
             let name = &service.spec.name;
             let (had, has) = (serving(service, before), serving(service, after));

@@ -113,7 +113,9 @@ impl World {
                 }
                 _ => {
                     spec.job = Some(Job { max_concurrent: parallelism, schedule: None });
-                    spec.restart.condition = RestartCondition::OnFailure;
+                    let is_migration = order == UpdateOrder::StopFirst;
+                    spec.restart.condition =
+                        if is_migration { RestartCondition::None } else { RestartCondition::OnFailure };
                 }
             }
         });

@@ -1,4 +1,4 @@
-//! The first run of a stack's job, such as a migration, may come before its new database is ready.
+//! What the logs of 0.4 record about the first run of a stack's job. No later entry names a job for it.
 
 use shoal_common::service::{Mount, MountSource};
 
