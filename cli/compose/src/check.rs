@@ -3,13 +3,15 @@
 use crate::{
     Verdict,
     diagnostic::Report,
-    keys::{UNRESTRICTED, USUAL},
+    keys::{KEYS, UNRESTRICTED, USUAL},
     shape::Rule,
     tree::{Node, Value},
 };
 
 /// How similar a key must be to be suggested, from 0 to 1.
 const SIMILAR: f64 = 0.8;
+/// The beginning of Shoal's own keys.
+const OWN: &str = "x-shoal-";
 
 pub(crate) fn check(rule: &Rule, node: &mut Node, report: &mut Report) {
     match &mut node.value {
@@ -17,13 +19,12 @@ pub(crate) fn check(rule: &Rule, node: &mut Node, report: &mut Report) {
         Value::List(items) => items.iter_mut().for_each(|item| check(rule, item, report)),
         Value::Map(map) => map.retain(|key, node| match rule.below(key) {
             Some(below) => stays(below, key, node, report),
-            None if key.starts_with("x-shoal-") && rule.names().next().is_some() => {
-                let advice = "this version of Shoal does not know the key, or not in this place";
-                report.note(&node.at, format!("`{key}` has no effect"), advice);
-                true
+            // Accept any key of a free-form map such as `labels`, and the extensions of others.
+            None if rule.names().next().is_none() || (key.starts_with("x-") && !key.starts_with(OWN)) => true,
+            None if key.starts_with(OWN) => {
+                report.error(&node.at, format!("unknown key `{key}`"), advice_for_own(key));
+                false
             }
-            // Accept extensions, and any key of a free-form map such as `labels`.
-            None if key.starts_with("x-") || rule.names().next().is_none() => true,
             None => {
                 let by_similarity = |name: &&str| (strsim::jaro_winkler(name, key) * 1000.0) as u32;
                 let similar = rule.names().max_by_key(by_similarity);
@@ -35,6 +36,21 @@ pub(crate) fn check(rule: &Rule, node: &mut Node, report: &mut Report) {
                 false
             }
         }),
+    }
+}
+
+/// Says where a key of Shoal's belongs, or which one it resembles.
+fn advice_for_own(key: &str) -> String {
+    let own = || KEYS.iter().filter_map(|it| it.path.rsplit_once('.')).filter(|(_, name)| name.starts_with(OWN));
+    let places = Vec::from_iter(own().filter(|(_, name)| *name == key).map(|(place, _)| place.replace('*', "NAME")));
+    if !places.is_empty() {
+        return format!("it belongs directly under {}", places.join(" or "));
+    }
+    let similarity = |name: &str| strsim::jaro_winkler(&name[OWN.len()..], &key[OWN.len()..]);
+    let similar = own().map(|(_, name)| name).max_by(|a, b| similarity(a).total_cmp(&similarity(b)));
+    match similar.filter(|name| similarity(name) >= SIMILAR) {
+        Some(name) => format!("did you mean `{name}`?"),
+        None => format!("this version of Shoal has no such key; your own keys begin with x-, but not with {OWN}"),
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! A `*` stands for a name that the user chooses. A list adds nothing to a path: `ports.target` belongs to each port. A
 //! key that restricts a container is either honoured or refused, and never ignored. If a key is refused or ignored, so
-//! are all keys below it. Keys that begin with `x-` are allowed everywhere. `include`, `extends` and `profiles` are
+//! are all keys below it. Other keys that begin with `x-` are allowed everywhere, unless they
+//! begin with `x-shoal-`. `include`, `extends` and `profiles` are
 //! applied before this table is consulted, so changing their verdicts has no effect.
 
 use std::sync::LazyLock;

@@ -399,13 +399,19 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_key_of_shoal_gets_a_note_in_both_dialects() {
+    fn a_key_of_shoal_that_is_unknown_or_misplaced_is_an_error_in_both_dialects() {
         for dialect in [UP, Dialect::Swarm] {
-            let notes = up(&["services: {a: {image: i, x-shoal-wings: 2, x-mine: 1}}"], dialect).unwrap().notes;
-            assert_eq!(
-                Vec::from_iter(notes.iter().map(|note| note.problem.as_str())),
-                ["`x-shoal-wings` has no effect"]
-            );
+            let load = |keys: &str| up(&[&format!("services: {{a: {{image: i, {keys}}}}}")], dialect.clone());
+            for (keys, advice) in [
+                ("x-shoal-zzz: 2", "no such key"),
+                ("x-shoal-disposible: [/a]", "did you mean `x-shoal-disposable`?"),
+                ("deploy: {x-shoal-snapshots: {every: 1h}}", "directly under services.NAME"),
+                ("x-shoal-schedule: '@daily'", "directly under services.NAME.deploy"),
+            ] {
+                let error = load(keys).unwrap_err();
+                assert!(error.contains(advice), "{error}");
+            }
+            assert!(load("x-mine: 1, labels: {x-shoal-zzz: a}").unwrap().notes.is_empty());
         }
     }
 }
