@@ -1,22 +1,22 @@
 //! The volumes without a name that a slot keeps, for the tasks and for a host that leaves its cluster.
 
+mod aside;
+
 use shoal_common::{
     Name, WorkloadId,
     assignment::TaskAssignment,
     chain,
     data::SlotName,
-    label,
+    label::{self, ALL_PATHS},
     name::Labels,
     service::{ContainerSpec, MountSource, VolumeName},
-    unnamed::{TaskPath, is_kept_by_default},
+    unnamed::TaskPath,
 };
 use shoal_runtime::{Keep, Runtime};
 use std::{collections::BTreeSet, path::Path};
 
 use crate::containers;
-
-/// The value of [`label::DISPOSABLE`] for a container that keeps none.
-const ALL_PATHS: &str = "*";
+pub(crate) use aside::{is_disposable, remove_container};
 
 /// The volumes without a name of a container, which belong to its slot.
 #[derive(Debug, Clone)]
@@ -96,5 +96,5 @@ fn disposable(spec: &ContainerSpec) -> impl Iterator<Item = TaskPath> {
 pub(crate) fn disposable_label(task: &TaskAssignment) -> Option<String> {
     let paths = || Vec::from_iter(disposable(&task.container).map(String::from)).join("\n");
     let value = if task.data.discards_unnamed { ALL_PATHS.to_owned() } else { paths() };
-    Some(value).filter(|value| !value.is_empty() && is_kept_by_default(&task.container))
+    Some(value).filter(|value| !value.is_empty())
 }

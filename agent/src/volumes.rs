@@ -6,7 +6,7 @@ use shoal_common::{
     container::Wanted,
     data::VolumeInstanceId,
     inventory::Inventory,
-    label,
+    label::{self, ANONYMOUS},
     name::Labels,
     service::{Backing, ContainerSpec, MountSource, VolumeName},
     writable::{HostMounts, WritableMount},
@@ -29,9 +29,6 @@ use crate::{Host, containers::task_of};
 
 /// The writable mounts of each container of a task. Sidecars have entries of their own.
 pub(crate) type MadeMounts = BTreeMap<WorkloadId, Vec<WritableMount>>;
-
-/// The label of a volume that its user has not named.
-pub(crate) const ANONYMOUS: &str = "shoal.volume.anonymous";
 
 /// The named volumes, which the managers must know so that tasks find their data again. If there are too many, those
 /// that are in use come first, then the newest.
@@ -141,7 +138,7 @@ pub(crate) async fn remove(host: &Host, volume: &str, is_moved: bool) -> Result<
     let found = host.runtime().volumes().await?.into_iter().find(|found| found.name == volume);
     for id in found.iter().flat_map(|found| &found.used_by).filter(|id| is_left_over(host, &assignment, id)) {
         host.kept_logs().keep(&assignment, id, false).await;
-        host.runtime().remove(id).await?;
+        crate::unnamed::remove_container(host.runtime(), id).await?;
     }
     let removed = match is_moved {
         true => host.runtime().remove_moved_volume(volume).await,

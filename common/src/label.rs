@@ -13,13 +13,18 @@ pub const SIDECAR_OF: &str = "shoal.sidecar.of";
 pub const CONTAINER_NAME: &str = "shoal.container.name";
 /// The sequence number of the user's `start` that created a standalone container.
 pub const START: &str = "shoal.start";
-/// On the container of a stack's task: the paths whose volumes without a name end with it, one in each line, or `*`.
+/// On the container of a task: the paths whose volumes without a name end with it, one in each line.
 pub const DISPOSABLE: &str = "shoal.task.disposable";
+/// A line of [`DISPOSABLE`]. On a task's container, the slot gets no volume once the task is no longer assigned. On a
+/// standalone container, the user has asked to remove its volumes with it.
+pub const ALL_PATHS: &str = "*";
 /// The attribute of an event that names the user who has caused it.
 pub const USER: &str = "shoal.user";
 
 /// The stack of a service, of its containers and of its volumes, as in Docker.
 pub const STACK: &str = "com.docker.stack.namespace";
+/// On a volume that its user has not named, and that no slot can claim.
+pub const ANONYMOUS: &str = "shoal.volume.anonymous";
 /// On a volume that had no name: its path in the container.
 pub const UNNAMED: &str = "shoal.volume.path";
 

@@ -39,7 +39,7 @@ impl Host {
             }
             let failed = |why: String| format!("container {}: {why}", c.id);
             crate::unnamed::keep_written(&self.0.runtime, &c.id).await.map_err(failed)?;
-            self.0.runtime.remove(&c.id).await.map_err(|e| failed(e.to_string()))
+            crate::unnamed::remove_container(&self.0.runtime, &c.id).await.map_err(|e| failed(e.to_string()))
         });
         failures.extend(join_all(removals).await.into_iter().filter_map(Result::err));
         let cleared = self.0.kept_logs.clear().await;

@@ -21,7 +21,7 @@ use std::{
 };
 
 use super::links;
-use crate::{containers, volumes::ANONYMOUS};
+use crate::containers;
 
 /// The hostname, hosts file and resolv.conf, which all containers on one network stack share.
 #[derive(Debug, Clone)]
@@ -190,14 +190,14 @@ fn named(endpoints: &[Endpoint], outgoing_ipv6: &BTreeSet<NetworkId>) -> Vec<IpA
     all.filter(|(network, ip)| ip.is_ipv4() || !outgoing_ipv6.contains(network)).map(|(_, ip)| ip).collect()
 }
 
-/// `replaced` is true for a container that is never restarted, such as a service's task. Its anonymous volumes are then deleted
-/// with it.
+/// `replaced` is true for a container that is never restarted, such as a service's task. Its anonymous volumes then lie among
+/// its own files.
 fn options(spec: &ContainerSpec, replaced: bool) -> Options {
     let is_own = |m: &&Mount| replaced && matches!(m.source, MountSource::Anonymous(_));
     let mount = |m: &Mount| {
         let mut volume = m.volume.clone();
         if matches!(m.source, MountSource::Anonymous(_)) {
-            volume.labels.insert(ANONYMOUS.to_owned(), String::new());
+            volume.labels.insert(label::ANONYMOUS.to_owned(), String::new());
         }
         Some(shoal_runtime::Mount {
             source: match &m.source {

@@ -26,7 +26,7 @@ use super::{
     step::Unstarted,
     template, volumes,
 };
-use crate::{attach::Waiter, containers, files::Facts, resolver::ListenAddress, uploads};
+use crate::{attach::Waiter, containers, files::Facts, resolver::ListenAddress, unnamed, uploads};
 
 /// The result of a step.
 #[derive(Debug)]
@@ -292,7 +292,11 @@ impl Tasks {
         let by_itself = self.lives.get(&id).is_some_and(|life| life.ended_at.is_some());
         self.begin(id, Activity::new("removing its container"), async move {
             logs.keep(&assignment, &containers::id(id), by_itself).await;
-            let removed = runtime.remove(&containers::id(id)).await.map_err(|e| chain(&e));
+            let removed = match assignment.containers.get(&id).is_some_and(|it| unnamed::is_disposable(&it.spec)) {
+                true => runtime.remove(&containers::id(id)).await,
+                false => unnamed::remove_container(&runtime, &containers::id(id)).await,
+            };
+            let removed = removed.map_err(|e| chain(&e));
             for volume in volumes.iter().filter(|_| removed.is_ok()) {
                 match runtime.remove_volume(volume.as_str()).await {
                     Ok(()) | Err(Error::NoSuchVolume(_)) => {}

@@ -5,7 +5,7 @@ use shoal_common::{
     container::{Kind, RestartMode},
     gateway::{self, Exit},
     port::Protocol,
-    service::{ContainerSpec, Privileges, Terminal},
+    service::{ContainerSpec, Mount, MountSource, Privileges, Terminal},
 };
 use shoal_docker::host::name;
 use shoal_proto::pb;
@@ -133,9 +133,20 @@ pub fn volumes_from(text: &str) -> Result<(&str, bool), Usage> {
 pub fn mount_volumes_of(spec: &mut pb::RunSpec, other: pb::RunSpec, read_only: bool) {
     let own = &mut spec.container.get_or_insert_default().mounts;
     for mount in other.container.into_iter().flat_map(|other| other.mounts).filter(|mount| mount.r#type != "tmpfs") {
-        if own.iter().all(|own| own.target != mount.target) {
+        if own.iter().all(|own| Path::new(&own.target) != Path::new(&mount.target)) {
             // The shared mount is not anonymous, or removing this container would remove the other one's volume.
             own.push(pb::Mount { anonymous: false, read_only: read_only || mount.read_only, ..mount });
+        }
+    }
+}
+
+/// Adds an anonymous volume for each path that the image declares, unless the spec has a mount there.
+pub fn mount_image_volumes(spec: &mut pb::RunSpec, declared: &[String], random: u64) {
+    let own = &mut spec.container.get_or_insert_default().mounts;
+    for (n, path) in declared.iter().map(|path| Path::new("/").join(path)).enumerate() {
+        if own.iter().all(|own| Path::new(&own.target) != path) {
+            let mount = Mount::new(MountSource::of_each_task(), path.display().to_string());
+            own.push(pb::Mount { source: format!("{random:016x}{n:04x}"), ..mount.into() });
         }
     }
 }

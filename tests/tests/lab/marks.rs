@@ -2,6 +2,7 @@
 //! told beforehand that this path is thrown away.
 
 mod postgres;
+mod unnamed;
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;

@@ -171,10 +171,10 @@ fn run_shares_cores_namespaces_and_volumes(lab: &Lab) -> anyhow::Result<()> {
         shoal run --rm --volumes-from reader:rw page touch /here/y || echo no";
     prints(lab, wider, "no\n")?;
     lab.import_with("db", &["VOLUME /rows/"])?;
-    let declared = "shoal run --name own db true; shoal run --name named -v rows:/rows db touch /rows/1
-        shoal run --rm --volumes-from own page true 2>&1 | grep -c 'cannot be shared'
+    let declared = "shoal run --name own db touch /rows/0; shoal run --name named -v rows:/rows db touch /rows/1
+        shoal run --rm --volumes-from own page ls /rows
         shoal run --rm --volumes-from own -v /rows page true; shoal run --rm --volumes-from named page ls /rows";
-    prints(lab, declared, "1\n1\n")?;
+    prints(lab, declared, "0\n1\n")?;
     prints(lab, "shoal exec box ls /data; shoal run --rm --cpuset-cpus 0 page nproc", "x\n1\n")?;
     let weight = "cat /sys/fs/cgroup/cpu/cpu.shares || echo 512";
     prints(lab, &format!("shoal run --rm -c 512 -m 8m --memory-swap 8m page sh -c '{weight}'"), "512\n")?;

@@ -12,7 +12,8 @@ use shoal_docker::host::keys::Keys;
 use shoal_flags::{
     args::container::{Create, Run},
     run::{
-        Asked, mount_volumes_of, refuse_image_volumes, refuse_without_command, run as asked, unreached, volumes_from,
+        Asked, mount_image_volumes, mount_volumes_of, refuse_image_volumes, refuse_without_command, run as asked,
+        unreached, volumes_from,
     },
 };
 use shoal_proto::pb;
@@ -99,7 +100,7 @@ async fn create_container(client: &Client, a: &Create) -> Result<WorkloadId, Fai
         of_type(client, pod, &a.node, Kind::Pod).await?;
     }
     // Only the other host knows its images, so its image is not inspected here.
-    let exposed = if a.node.is_empty() {
+    let (exposed, declared) = if a.node.is_empty() {
         let image = image(client, a).await?;
         refuse_without_command(a, &image)?;
         let platforms =
@@ -110,9 +111,9 @@ async fn create_container(client: &Client, a: &Create) -> Result<WorkloadId, Fai
         {
             out::note(format!("warning: image {} is built for {own}, and this host is {host}", a.program.image()));
         }
-        image.exposed_ports
+        (image.exposed_ports, image.volumes)
     } else {
-        Vec::new()
+        Default::default()
     };
     if a.platform.is_some() && !a.node.is_empty() {
         return Err(Failure::usage("platform: not supported with --node: pull the image on that host first"));
@@ -134,6 +135,7 @@ async fn create_container(client: &Client, a: &Create) -> Result<WorkloadId, Fai
         mount_volumes_of(&mut spec, other.spec.unwrap_or_default(), read_only);
         refuse_image_volumes(&spec, name, &image)?;
     }
+    mount_image_volumes(&mut spec, &declared, rand::random());
     out::warnings(&notes);
     if a.name.is_none() {
         // The client generates names until one is free.

@@ -2,8 +2,9 @@
 //! container, its addresses (from its creation to its removal) and its ports (while it should run).
 
 use shoal_common::{
-    Invalid, Name, NetworkId, NodeId, WorkloadId,
+    Invalid, Level, Name, NetworkId, NodeId, WorkloadId,
     container::{Attachment, ContainerLink, Kind, Networking, Phase, RunSpec, RunStatus, Wanted},
+    label,
     network::Driver,
     node::Liveness,
     service::HostAddress,
@@ -144,6 +145,10 @@ impl State {
         let mut container = self.living_container(id)?;
         if !volumes && !container.spec.auto_remove {
             container.spec.container.mounts.iter_mut().for_each(|m| m.source.name_it());
+        }
+        // Only the host knows the volumes that the image declares, if the spec does not list them.
+        if volumes && self.level >= Level::V0_5 {
+            container.spec.container.labels.insert(label::DISPOSABLE.to_owned(), label::ALL_PATHS.to_owned());
         }
         // A pod runs no program itself, so it needs no `force`.
         if container.is_up() && !force && container.spec.kind != Kind::Pod {
