@@ -10,10 +10,11 @@ use shoal_common::{
     label::{self, ALL_PATHS},
     name::Labels,
     service::{ContainerSpec, MountSource, VolumeName},
-    unnamed::TaskPath,
+    unnamed::{Holds, SwarmSlot, TaskPath, is_kept_by_default},
+    writable::SlotData,
 };
 use shoal_runtime::{Keep, Runtime};
-use std::{collections::BTreeSet, path::Path};
+use std::path::Path;
 
 use crate::containers;
 pub(crate) use aside::{is_disposable, remove_container};
@@ -25,7 +26,7 @@ pub(crate) struct SlotVolumes {
     sidecar: Option<Name>,
     labels: Labels,
     disposable: Vec<TaskPath>,
-    to_restore: BTreeSet<TaskPath>,
+    data: SlotData,
 }
 
 impl SlotVolumes {
@@ -36,19 +37,19 @@ impl SlotVolumes {
             sidecar,
             labels: task.container.labels.clone(),
             disposable: disposable(spec).collect(),
-            to_restore: task.data.to_restore.clone(),
+            data: task.data.clone(),
         }
     }
 
     /// Judges a container whose task is no longer assigned: the managers may have given it up while its host was cut off.
-    /// `None` if its volumes end with it.
+    /// `None` unless it keeps its volumes as under `up`. Those of others are set aside when it is removed.
     pub(crate) fn by_labels(runtime: &Runtime, id: WorkloadId) -> Option<Self> {
         let labels = runtime.labels(&containers::id(id), Labels::clone)?;
         let disposable = labels.get(label::DISPOSABLE).map_or("", String::as_str);
-        let keeps = labels.contains_key(label::STACK) && disposable != ALL_PATHS;
+        let keeps = labels.contains_key(label::STACK) && disposable.lines().all(|line| line != ALL_PATHS);
         let disposable = disposable.lines().flat_map(str::parse).collect();
         let slot = labels.get(label::TASK_NAME).filter(|_| keeps)?.parse().ok()?;
-        Some(Self { slot, sidecar: None, labels, disposable, to_restore: BTreeSet::new() })
+        Some(Self { slot, sidecar: None, labels, disposable, data: SlotData::default() })
     }
 
     /// The path with the usual name of the slot's volume there, unless the path is disposable.
@@ -58,19 +59,34 @@ impl SlotVolumes {
         is_kept.then(|| (at.clone(), at.volume(&self.slot)))
     }
 
+    /// Whether what a volume holds decides its fate. A program may create its database long after its first file.
+    pub(crate) fn depend_on_content(&self) -> bool {
+        self.data.swarm.is_some()
+    }
+
+    /// Whether the slot claims this volume once the managers know of it.
+    pub(crate) async fn will_claim(&self, runtime: &Runtime, path: &Path, volume: &str) -> bool {
+        let Some((at, _)) = self.volume_at(path) else { return false };
+        self.data.swarm_at(&at).is_none() || !matches!(runtime.search_volume(volume).await, Ok(Holds::Dump))
+    }
+
     pub(crate) fn slot(&self) -> &SlotName {
         &self.slot
     }
 
-    /// Gives the container's volumes a name if they have been written to, or if a restore waits for them. Returns whether an
-    /// unchanged one is left.
+    /// Gives the container's volumes a name if they have been written to, or if a restore waits for them. Returns whether one
+    /// is left that may get a name later.
     pub(crate) async fn keep_written(&self, runtime: &Runtime, id: WorkloadId) -> Result<bool, String> {
         let container = containers::id(id);
         for (path, _) in runtime.writable_mounts(&container).unnamed {
             let Some((at, name)) = self.volume_at(&path) else { continue };
             // Another task of the slot may have been first.
             let names = [name.to_string(), format!("{name}.{id}")];
-            let when = if self.to_restore.contains(&at) { Keep::Always } else { Keep::IfWritten };
+            let when = match self.data.swarm_at(&at) {
+                _ if self.data.to_restore.contains(&at) => Keep::Always,
+                Some(SwarmSlot::Interchangeable) => Keep::IfDatabase,
+                Some(SwarmSlot::Distinct) | None => Keep::IfWritten,
+            };
             let kept = runtime.keep_own_volume(&container, &path, when, names, at.labels(&self.labels)).await;
             kept.map_err(|error| format!("cannot keep what it has written to {at}: {}", chain(&error)))?;
         }
@@ -94,7 +110,10 @@ fn disposable(spec: &ContainerSpec) -> impl Iterator<Item = TaskPath> {
 
 /// The value of [`label::DISPOSABLE`] for a task's container, if it needs one.
 pub(crate) fn disposable_label(task: &TaskAssignment) -> Option<String> {
-    let paths = || Vec::from_iter(disposable(&task.container).map(String::from)).join("\n");
-    let value = if task.data.discards_unnamed { ALL_PATHS.to_owned() } else { paths() };
+    if task.data.discards_unnamed {
+        return Some(ALL_PATHS.to_owned());
+    }
+    let all = (task.data.swarm.is_some() && is_kept_by_default(&task.container)).then(|| ALL_PATHS.to_owned());
+    let value = Vec::from_iter(all.into_iter().chain(disposable(&task.container).map(String::from))).join("\n");
     Some(value).filter(|value| !value.is_empty())
 }

@@ -304,11 +304,6 @@ codes! {
          no other host could run its task, or has room for its data. It is only a note if constraints allow no other host.",
         "'shoal snapshot create NAME' saves a new volume now; if no other host fits, add one, or change the \
          service's placement";
-    UnnamedKept: Note,
-        "Release 0.2 has deployed a service that has a volume without a name. What it writes there is now kept, so it \
-         waits for its host instead of moving to another.",
-        "if the data may be lost, deploy the stack again with 'shoal stack deploy'; under 'shoal up', list the path in \
-         x-shoal-disposable";
     RestoreStuck: Error,
         "A host cannot put a restored volume in the place of the old one, so its task does not start.",
         "remove the cause on HOST, which tries again by itself; 'shoal snapshot undo' for the task goes back to the old data";

@@ -33,6 +33,11 @@ pub const SOURCES: List = List("shoal.sources");
 /// On a service whose stop is not confirmed: each host that had a task then, with its id, the task and its name.
 pub const LAST_TASKS: List = List("shoal.stopped.tasks");
 
+/// On a service: the paths at which the cluster's files stay as they are, whatever a new image has there.
+pub const KEEP: Paths = Paths("x-shoal-keep");
+/// On a service: the paths whose volumes without a name end with each task. The managers turn them into mounts.
+pub const DISPOSABLE: Paths = Paths("x-shoal-disposable");
+
 /// On a service of `shoal up`. The client of release 0.4 chooses the service's defaults by its value.
 pub const DEFAULTS: Text = Text("shoal.defaults");
 
@@ -137,5 +142,24 @@ impl List {
 
     pub(crate) fn copy(self, from: &Labels, to: &mut Labels) {
         to.extend(from.get(self.0).map(|all| (self.0.to_owned(), all.clone())));
+    }
+}
+
+/// A setting that users write themselves, with paths that are separated by commas.
+#[derive(Debug, Clone, Copy)]
+pub struct Paths(&'static str);
+
+impl Paths {
+    pub fn key(self) -> &'static str {
+        self.0
+    }
+
+    pub fn items(self, labels: &Labels) -> impl Iterator<Item = &str> {
+        labels.get(self.0).into_iter().flat_map(|all| all.split(',')).map(str::trim).filter(|it| !it.is_empty())
+    }
+
+    pub fn add(self, labels: &mut Labels, path: &str) {
+        let all = Vec::from_iter(self.items(labels).filter(|it| *it != path).chain([path])).join(",");
+        labels.insert(self.0.to_owned(), all);
     }
 }

@@ -1,7 +1,7 @@
 //! Volumes without a name: those that an image declares with `VOLUME`, and anonymous mounts.
 //!
-//! Each task begins with its own copy of the image's files there. In a stack that keeps such volumes, a copy that has been
-//! written to becomes a named volume, which the slot claims. A copy that has not goes with its container.
+//! Each task begins with its own copy of the image's files there. A copy that has been written to becomes a named volume, which
+//! the slot claims. A copy that has not goes with its container. [`SwarmSlot`] has the exceptions for Swarm's commands.
 
 use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
@@ -11,7 +11,8 @@ use crate::{
     data::SlotName,
     label,
     name::Labels,
-    service::{ContainerSpec, MountSource, ServiceSpec, Sidecar, VolumeName},
+    service::{ContainerSpec, EndpointMode, Mode, Mount, MountSource, ServiceSpec, Sidecar, VolumeName},
+    setting::{DISPOSABLE, KEEP, Paths},
     task::Slot,
 };
 
@@ -28,8 +29,53 @@ const DIGEST_DIGITS: usize = 8;
 pub enum UnnamedVolumes {
     /// They belong to their slots, as under Docker Compose.
     Keep,
-    /// They end with each task, as in Docker Swarm.
+    /// Below level 9, they end with each task, as in Docker Swarm. From then on, each slot is a [`SwarmSlot`].
     Discard,
+}
+
+/// A slot of a service that `stack deploy`, `service create` or Docker's API has deployed. Their users expect a cache to fail
+/// over, so such a slot does not claim a volume that holds only a [`Holds::Dump`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SwarmSlot {
+    Distinct,
+    /// One of several replicas that nothing tells apart. Each task gets a new volume in place of one with mere [`Holds::Files`].
+    Interchangeable,
+}
+
+/// What a host has found in a volume without a name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Holds {
+    /// Nothing but Redis's `dump.rdb`.
+    Dump,
+    /// No database. It may be data, or code that the image has copied there.
+    Files,
+    /// It may have a database: the search did not finish, or found a binary file that only has the name of one.
+    Unknown,
+    Database,
+}
+
+impl SwarmSlot {
+    pub const ALL: [Self; 2] = [Self::Distinct, Self::Interchangeable];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Distinct => "distinct",
+            Self::Interchangeable => "interchangeable",
+        }
+    }
+}
+
+impl Holds {
+    pub const ALL: [Self; 4] = [Self::Dump, Self::Files, Self::Unknown, Self::Database];
+
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Dump => "dump",
+            Self::Files => "files",
+            Self::Unknown => "unknown",
+            Self::Database => "database",
+        }
+    }
 }
 
 /// A path in the container of a task, or in one of its sidecars.
@@ -170,12 +216,89 @@ impl<N> ServiceSpec<N> {
     pub fn container_of(&self, at: &TaskPath) -> Option<&ContainerSpec> {
         Sidecar::container_of(&self.container, &self.sidecars, at)
     }
+
+    /// Whether the service has several replicas, and gives none of them a way to be known by itself.
+    pub fn has_interchangeable_replicas(&self) -> bool {
+        matches!(self.mode, Mode::Replicated { replicas: 2.. }) && !self.tells_replicas_apart()
+    }
+
+    pub fn tells_replicas_apart(&self) -> bool {
+        self.endpoint_mode == EndpointMode::DnsRr || self.resolve_early || self.has_slot_template()
+    }
+
+    /// Gives each path in the label [`DISPOSABLE`] the mount that the key of the same name gives it, and checks both labels.
+    pub fn follow_path_labels(&mut self) -> Result<(), Invalid> {
+        for at in DISPOSABLE.checked(&self.labels)? {
+            let refuse = |why: &str| Invalid::because(DISPOSABLE.key(), &at, why);
+            self.container_mut(&at)
+                .ok_or_else(|| refuse("there is no such sidecar"))?
+                .dispose_of(&at)
+                .map_err(refuse)?;
+        }
+        for at in KEEP.checked(&self.labels)? {
+            let container = self.container_of(&at);
+            let is_disposable = |it: &Mount| at.is_at(&it.target) && it.volume.anywhere;
+            let why = match container {
+                None => "there is no such sidecar",
+                Some(_) if at.is_scratch() => "this path is always disposable; mount a named volume there",
+                Some(it) if it.mounts.iter().any(is_disposable) => "this path is also disposable; choose one",
+                Some(_) => continue,
+            };
+            return Err(Invalid::because(KEEP.key(), &at, why));
+        }
+        Ok(())
+    }
+
+    /// Ends the effect of the paths that have left the label [`DISPOSABLE`]. An update sends back the mounts that they got.
+    pub fn take_back_disposable(&mut self, before: &Labels) {
+        let listed = Vec::from_iter(DISPOSABLE.paths(&self.labels));
+        for at in DISPOSABLE.paths(before).filter(|at| !listed.contains(at)) {
+            let mounts = self.container_mut(&at).into_iter().flat_map(|it| &mut it.mounts);
+            let own = mounts.filter(|it| at.is_at(&it.target) && matches!(it.source, MountSource::Anonymous(_)));
+            own.for_each(|mount| mount.volume.anywhere = false);
+        }
+    }
+
+    fn container_mut(&mut self, at: &TaskPath) -> Option<&mut ContainerSpec> {
+        let Some(name) = &at.sidecar else { return Some(&mut self.container) };
+        self.sidecars.iter_mut().find(|sidecar| sidecar.name == *name).map(|sidecar| &mut sidecar.container)
+    }
+}
+
+impl Paths {
+    pub fn paths(self, labels: &Labels) -> impl Iterator<Item = TaskPath> {
+        self.items(labels).flat_map(str::parse)
+    }
+
+    fn checked(self, labels: &Labels) -> Result<Vec<TaskPath>, Invalid> {
+        let parsed = |text: &str| {
+            let at = text.parse::<TaskPath>().ok().filter(|at| at.path() != "/");
+            at.ok_or_else(|| Invalid::new(self.key(), text, "paths in the container, such as /data,/app/cache"))
+        };
+        self.items(labels).map(parsed).collect()
+    }
+}
+
+impl ContainerSpec {
+    /// A disposable path is a volume without a name that ties no task to a host. It also takes the place of an image's `VOLUME`.
+    fn dispose_of(&mut self, at: &TaskPath) -> Result<(), &'static str> {
+        if !self.mounts.iter().any(|mount| at.is_at(&mount.target)) {
+            self.mounts.push(Mount::new(MountSource::of_each_task(), at.path()));
+        }
+        for mount in self.mounts.iter_mut().filter(|mount| at.is_at(&mount.target)) {
+            if !matches!(mount.source, MountSource::Anonymous(_)) {
+                return Err("only a volume without a name is disposable: remove the mount, or this path");
+            }
+            mount.volume.anywhere = true;
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{data::VolumeInstanceId, service::Mount, snapshot::replaced_name};
+    use crate::{data::VolumeInstanceId, snapshot::replaced_name};
 
     fn at(text: &str) -> TaskPath {
         text.parse().unwrap()
@@ -195,6 +318,25 @@ mod tests {
             assert_eq!(replica_of(name, &slot.service), Some(slot.slot));
             assert_eq!(replica_of(name, &"shop".parse().unwrap()), None);
             assert_eq!(replica_of(&replaced_name(name, VolumeInstanceId(1)), &slot.service), None);
+        }
+    }
+
+    #[test]
+    fn the_label_makes_a_path_disposable_while_it_is_there() {
+        let mut spec = ServiceSpec::new("web".parse().unwrap(), "web".to_owned(), Mode::Global, false);
+        spec.labels.insert(DISPOSABLE.key().to_owned(), "/a, /b/".to_owned());
+        spec.follow_path_labels().unwrap();
+        let once = spec.clone();
+        spec.follow_path_labels().unwrap();
+        assert!(spec == once && !at("/a").is_kept_in(&spec.container) && !at("/b").is_kept_in(&spec.container));
+        spec.labels.insert(DISPOSABLE.key().to_owned(), "/b".to_owned());
+        spec.take_back_disposable(&once.labels);
+        assert!(at("/a").is_kept_in(&spec.container) && !at("/b").is_kept_in(&spec.container));
+        for (value, is_valid) in
+            [("/a", true), ("a", false), ("/", false), ("/b", false), ("/tmp/a", false), ("no:/a", false)]
+        {
+            spec.labels.insert(KEEP.key().to_owned(), value.to_owned());
+            assert_eq!(spec.follow_path_labels().is_ok(), is_valid, "{value}");
         }
     }
 

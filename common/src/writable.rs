@@ -9,8 +9,8 @@ use std::{
 use crate::{
     TaskId,
     directory::DataKind,
-    service::{Backing, Mount, VolumeName},
-    unnamed::TaskPath,
+    service::{Backing, ContainerSpec, Mount, VolumeName},
+    unnamed::{Holds, SwarmSlot, TaskPath, is_kept_by_default},
 };
 
 /// A host's report on the writable mounts of its tasks.
@@ -27,6 +27,9 @@ pub struct WritableMount {
     pub source: Option<String>,
     /// Where the host has mounted the file system of a directory, unless that is its root file system.
     pub disk: Option<String>,
+    /// For a volume without a name that has got one. `None` below level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub holds: Option<Holds>,
 }
 
 impl WritableMount {
@@ -165,9 +168,26 @@ pub struct SlotData {
     /// The paths whose volumes become the slot's although they are unchanged, because a restore will replace them.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub to_restore: BTreeSet<TaskPath>,
+    /// `None` under `up`, for a one-off command, and below level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub swarm: Option<SwarmSlot>,
+    /// The paths to which the exceptions of a [`SwarmSlot`] do not apply.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub keep: BTreeSet<TaskPath>,
 }
 
 impl SlotData {
+    /// Whether the slot may get volumes without a name from a task with this container.
+    pub fn keeps_unnamed(&self, container: &ContainerSpec) -> bool {
+        self.swarm.is_some() || (!self.discards_unnamed && is_kept_by_default(container))
+    }
+
+    /// The exceptions that apply to the volume without a name at this path. None does to data that the slot has already.
+    pub fn swarm_at(&self, at: &TaskPath) -> Option<SwarmSlot> {
+        self.swarm
+            .filter(|_| !(self.keep.contains(at) || self.unnamed.contains_key(at) || self.to_restore.contains(at)))
+    }
+
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -77,9 +77,15 @@ async fn lacks_written_volume(host: &Host, order: &SnapshotOrder) -> Result<bool
     let Ok(id) = container.parse() else { return Ok(false) };
     let Some(of_slot) = slot_volumes(runtime, &assignment, id) else { return Ok(false) };
     of_slot.keep_written(runtime, id).await?;
-    let kept =
-        runtime.writable_mounts(&container).unnamed.into_iter().filter(|(at, _)| of_slot.volume_at(at).is_some());
-    Ok(kept.filter_map(|(_, volume)| volume).any(|volume| order.volumes.keys().all(|it| it.as_str() != volume)))
+    for (path, volume) in runtime.writable_mounts(&container).unnamed {
+        let lacking = volume.filter(|volume| order.volumes.keys().all(|it| it.as_str() != volume));
+        if let Some(volume) = lacking
+            && of_slot.will_claim(runtime, &path, &volume).await
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// The running container of the slot. The volumes of a slot without one get their snapshot as they are.

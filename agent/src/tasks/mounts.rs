@@ -1,15 +1,16 @@
 //! Examines the writable mounts of a task's containers: it keeps volumes without a name that have been written to, and
 //! describes all mounts for the managers.
 //!
-//! This happens after a container has started, now and then while it has such a volume that is still unchanged, and after
+//! This happens after a container has started, now and then while the fate of such a volume is open, and after
 //! its end. The end of a task is reported only afterwards, so the managers know its data before they place the next one.
 
 use shoal_common::{
     Name, WorkloadId,
     assignment::{Assignment, TaskAssignment},
+    chain,
     container::Kind,
     directory::is_of_system,
-    unnamed::{self, TaskPath},
+    unnamed::TaskPath,
     writable::{MountKind, WritableMount},
 };
 use shoal_runtime::{ContainerState, MountSource, Runtime, Volumes, WritableMounts};
@@ -74,7 +75,7 @@ impl Examined {
         self.has_failed && self.stage.is_some_and(|stage| stage.has_ended)
     }
 
-    /// `Ok` has the duration of an examination that has found a volume still unchanged.
+    /// `Ok` has the duration of an examination that has to be repeated.
     pub(super) fn note(&mut self, stage: Stage, outcome: Result<Option<Duration>, ()>) {
         (self.stage, self.has_failed) = (Some(stage), outcome.is_err());
         self.pause = (self.pause * 2).clamp(PAUSE.0, PAUSE.1);
@@ -91,7 +92,7 @@ pub(crate) fn slot_volumes(runtime: &Runtime, assignment: &Assignment, id: Workl
 }
 
 fn keeps_unnamed(task: &TaskAssignment) -> bool {
-    !task.data.discards_unnamed && unnamed::is_kept_by_default(&task.container)
+    task.data.keeps_unnamed(&task.container)
 }
 
 fn sidecar_name(assignment: &Assignment, id: WorkloadId) -> Option<Name> {
@@ -106,7 +107,13 @@ pub(super) async fn describe(
 ) -> Result<Vec<WritableMount>, String> {
     let (made, known) = (runtime.writable_mounts(&containers::id(id)), runtime.known_volumes().borrow().clone());
     let sidecar = sidecar_name(assignment, id);
-    Mounts::with(move |table| described(&made, sidecar, &known, table)).await
+    let mut mounts = Mounts::with(move |table| described(&made, sidecar, &known, table)).await?;
+    for mount in mounts.iter_mut().filter(|mount| mount.behind == MountKind::Unnamed) {
+        if let Some(volume) = &mount.volume {
+            mount.holds = Some(runtime.search_volume(volume.as_str()).await.map_err(|error| chain(&error))?);
+        }
+    }
+    Ok(mounts)
 }
 
 fn described(made: &WritableMounts, sidecar: Option<Name>, known: &Volumes, table: &Mounts) -> Vec<WritableMount> {
@@ -116,6 +123,7 @@ fn described(made: &WritableMounts, sidecar: Option<Name>, known: &Volumes, tabl
         volume: volume.and_then(|name| name.parse().ok()),
         source: None,
         disk: None,
+        holds: None,
     };
     let of_path = |target: &Path, path: &Path, volume| {
         let (kind, disk) = table.holder(path)?;

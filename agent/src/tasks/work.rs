@@ -6,6 +6,7 @@ use shoal_common::{
     chain,
     container::{Kind, Networking},
     service::{ContainerSpec, VolumeName},
+    unnamed::Holds,
     writable::WritableMount,
 };
 use shoal_dns::Scope;
@@ -265,12 +266,14 @@ impl Tasks {
         }
         let (of_slot, assignment) = (mounts::slot_volumes(&runtime, assignment, id), self.assignment.borrow().clone());
         let examined = async move {
-            let is_unchanged = match of_slot {
+            let is_unchanged = match &of_slot {
                 Some(of_slot) => of_slot.keep_written(&runtime, id).await?,
                 None => false,
             };
-            let took = is_unchanged.then(|| now.elapsed());
-            Ok((mounts::describe(&runtime, &assignment, id).await?, took))
+            let found = mounts::describe(&runtime, &assignment, id).await?;
+            let may_change = of_slot.is_some_and(|it| it.depend_on_content())
+                && found.iter().any(|mount| mount.holds.is_some_and(|it| it != Holds::Database));
+            Ok((found, (is_unchanged || may_change).then(|| now.elapsed())))
         };
         self.begin(id, Activity::new("examining its volumes"), async move { Outcome::Examined(stage, examined.await) });
         true

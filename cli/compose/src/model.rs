@@ -88,6 +88,7 @@ keys! {
         pub allow_to: Vec<Spanned<String>> as "x-shoal-allow-to",
         pub routes: Vec<Spanned<String>> as "x-shoal-routes",
         pub disposable: Vec<Spanned<String>> as "x-shoal-disposable",
+        pub keep: Vec<Spanned<String>> as "x-shoal-keep",
         pub resolve_early: bool as "x-shoal-resolve-early",
         pub snapshots: Snapshots as "x-shoal-snapshots",
 

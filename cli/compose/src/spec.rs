@@ -10,6 +10,7 @@ use shoal_common::{
         self, Amount, FixedAddresses, HOST_NETWORK, NetworkAttachment, Placement, Resources, ServiceSpec, UpdateOrder,
         UpdatePolicy, generic::Need,
     },
+    setting::KEEP,
 };
 use std::str::FromStr;
 
@@ -50,6 +51,13 @@ impl Stack {
             resolve_early: service.resolve_early,
             ..ServiceSpec::new(parsed(name, &service.at)?, service.image.value.clone(), mode, is_job)
         };
+        for path in &service.keep {
+            if !path.starts_with('/') || path.contains(',') {
+                let advice = "write a path in the container without a comma, such as /var/jenkins_home";
+                return Err(error(&path.at, format!("`{}` is no path to keep", path.value), advice));
+            }
+            KEEP.add(&mut spec.labels, path);
+        }
         let Snapshots { every, keep, before, recover_after } = service.snapshots.clone();
         spec.snapshots.set(service::SnapshotPolicy { every, keep, before, recover_after });
         if let Some(schedule) = &deploy.schedule {

@@ -145,6 +145,7 @@ services:
     x-shoal-allow-from: ["db:80"]
     x-shoal-allow-to: ["203.0.113.0/24:443"]
     x-shoal-disposable: [/app/cache]
+    x-shoal-keep: [/app/jobs]
     x-shoal-resolve-early: true
     x-shoal-routes: ["shop.example.com/api:8000"]
     x-shoal-snapshots: {every: 1h, keep: 7d, before: sync, recover-after: 10m}

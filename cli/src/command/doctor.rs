@@ -79,7 +79,7 @@ async fn find(client: &Client, a: &Doctor) -> Result<Vec<pb::Finding>, Failure> 
 }
 
 /// Notes go to stderr, because scripts take each row of the output for a fault.
-pub(super) fn print_notes(notes: &[pb::Finding]) {
+fn print_notes(notes: &[pb::Finding]) {
     // They are sorted by code, so neighbours often share their remedy.
     for alike in notes.chunk_by(|a, b| a.remedy == b.remedy) {
         alike.iter().for_each(|note| out::note(format!("note: {}: {}", note.code, note.message)));

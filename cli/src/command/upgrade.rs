@@ -8,7 +8,7 @@ use shoal_client::{
     endpoint::ssh::Destination,
     servers::{self, SSH_LABEL, Server},
 };
-use shoal_common::{Level, NodeId, finding};
+use shoal_common::{Level, NodeId};
 use shoal_flags::args::cluster::Upgrade;
 use shoal_proto::pb;
 use std::{
@@ -20,7 +20,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::{doctor, show};
+use super::show;
 use crate::{
     connection::ATTENDED,
     failure::{Exit, Failure},
@@ -88,7 +88,10 @@ async fn examine(client: &Client) -> Result<Check, Failure> {
 }
 
 async fn ask_notices(client: &Client) -> Result<Vec<Notice>, Failure> {
-    Ok(notices::of_cluster(&Answers { services: shoal_client::services::list(client, &[]).await? }))
+    let services = shoal_client::services::list(client, &[]).await?;
+    let request = pb::ListMountsRequest { services: notices::unnamed::concerned(&services) };
+    let mounts = client.control().list_mounts(request).await?.into_inner().mounts;
+    Ok(notices::of_cluster(&Answers { services, mounts }))
 }
 
 fn print_notices(notices: &[Notice]) -> Result<(), Failure> {
@@ -121,10 +124,6 @@ async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         server.clean().await;
     }
     out::line(format!("{} hosts run this package. The feature level is {}.", all.len(), level?))?;
-    // The upgrade has succeeded, even if the managers do not answer this.
-    let mut notes = doctor::examine(client).await.unwrap_or_default().notes;
-    notes.retain(|note| note.is(finding::Code::UnnamedKept));
-    doctor::print_notes(&notes);
     if down.is_empty() {
         return Ok(());
     }

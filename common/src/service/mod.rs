@@ -196,10 +196,13 @@ impl<N> ServiceSpec<N> {
     /// Whether a task expects to be the only one that writes to its shared storage. Several replicas that mount the
     /// same storage write to it together anyway, unless a template gives each slot a part of its own.
     pub fn has_single_writers(&self) -> bool {
-        let names_slot = |text: &String| text.contains(".Task.Slot") || text.contains(".Task.Name");
         let Mode::Replicated { replicas } = self.mode else { return false };
-        self.update.order == UpdateOrder::StopFirst
-            && (replicas <= 1 || self.containers().flat_map(ContainerSpec::texts).any(names_slot))
+        self.update.order == UpdateOrder::StopFirst && (replicas <= 1 || self.has_slot_template())
+    }
+
+    pub(crate) fn has_slot_template(&self) -> bool {
+        let names_slot = |text: &String| text.contains(".Task.Slot") || text.contains(".Task.Name");
+        self.containers().flat_map(ContainerSpec::texts).any(names_slot)
     }
 
     /// Whether a task needs anything of its host that a host with the images could still lack.

@@ -1,7 +1,7 @@
 //! What Compose does with a whole project: it stops and starts services, and deletes their volumes.
 
 use futures::future::join_all;
-use shoal_common::{Invalid, Name, NodeId, label, service::ServiceSpec, setting::LAST_TASKS};
+use shoal_common::{Invalid, Name, NodeId, label, service::ServiceSpec, setting::LAST_TASKS, unnamed::replica_of};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -111,8 +111,15 @@ pub async fn volumes(
     let mut hosts = BTreeMap::from_iter(claims.iter().map(|it| (it.node, it.host.clone())).chain(of_tasks));
     let members = crate::nodes::list(client, &[]).await?;
     hosts.retain(|node, _| members.iter().any(|it| it.id == *node));
+    // No slot claims the dump of a cache, and the next deploy would start with it.
+    let is_of_slot = |volume: &pb::HostVolume| {
+        let mut pairs = services.iter().filter_map(|service| volume.name.parse().ok().zip(service.parse().ok()));
+        volume.labels.contains_key(label::UNNAMED) && pairs.any(|(name, service)| replica_of(&name, &service).is_some())
+    };
     let is_meant = |volume: &&pb::HostVolume| {
-        (declared.contains(&volume.name) || claims.iter().any(|claim| claim.volume == volume.name))
+        (declared.contains(&volume.name)
+            || is_of_slot(volume)
+            || claims.iter().any(|claim| claim.volume == volume.name))
             && volume.labels.get(label::STACK).is_none_or(|owner| owner == stack.as_str())
     };
     let listed = hosts.keys().map(|node| timeout(HOST_TIMEOUT, volumes::list(client, Some(NodeId(*node)), &[])));

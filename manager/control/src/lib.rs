@@ -48,6 +48,7 @@ use std::collections::BTreeMap;
 
 pub use consequences::{
     Consequences,
+    images::refusals as image_refusals,
     networks::{of_network as network_warnings, of_silent_hosts as silent_hosts_warning},
 };
 pub use draft::{BATCH_CHANGES, ENTRY_CHANGES, Reason};

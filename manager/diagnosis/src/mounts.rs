@@ -71,21 +71,13 @@ pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
     rows.into_values().collect()
 }
 
-/// The paths at which tasks of the service have a volume without a name whose data is kept.
-pub(crate) fn kept_unnamed(state: &State, service: &Service) -> BTreeSet<String> {
-    let kept = reported(state, service).filter(|(_, it, fate)| it.behind == MountKind::Unnamed && fate.ties());
-    kept.map(|(_, mount, _)| mount.at.to_string()).collect()
-}
-
 /// What the file or the flags of a service do not show: the fate of its volumes without a name, and of single files.
 pub fn notes(state: &State, service: &Service) -> Vec<String> {
-    let (spec, mut kept, mut lost) = (&service.spec, BTreeSet::new(), BTreeSet::new());
-    let mut left = BTreeSet::new();
+    let (spec, mut kept, mut left) = (&service.spec, BTreeSet::new(), BTreeSet::new());
     for (task, mount, fate) in reported(state, service).filter(|(task, ..)| task.spec_version == service.spec_version) {
         let is_chosen = task.asked_at(&mount.at).is_some_and(|it| it.volume.anywhere || it.bind.data.is_some());
         match (mount.behind, fate) {
             (MountKind::Unnamed, Fate::InSnapshots) => kept.insert(mount.at.to_string()),
-            (MountKind::Unnamed, _) if !is_chosen => lost.insert(mount.at.to_string()),
             (MountKind::System, Fate::ThrownAway) if !is_chosen => left.insert(mount.at.to_string()),
             _ => false,
         };
@@ -93,10 +85,7 @@ pub fn notes(state: &State, service: &Service) -> Vec<String> {
     // No task may have run yet.
     for mount in spec.container.mounts.iter().filter(|it| matches!(it.source, MountSource::Anonymous(_))) {
         let at = TaskPath::new(None, &mount.target);
-        match service.keeps_unnamed() && at.is_kept_in(&spec.container) {
-            true => kept.insert(at.to_string()),
-            false => !mount.volume.anywhere && lost.insert(at.to_string()),
-        };
+        kept.extend((service.keeps_unnamed() && at.is_kept_in(&spec.container)).then(|| at.to_string()));
     }
     let listed = |paths: BTreeSet<String>| (!paths.is_empty()).then(|| Vec::from_iter(paths).join(", "));
     let stops = if spec.update.order == UpdateOrder::StartFirst { ", and updates stop the old task first" } else { "" };
@@ -108,15 +97,12 @@ pub fn notes(state: &State, service: &Service) -> Vec<String> {
              'x-shoal-disposable: [{paths}]' throws that data away instead"
         )
     });
-    let lost = listed(lost).map(|paths| {
-        format!("{name} loses what it writes to {paths} with each task; mount a named volume there to keep it")
-    });
     let left = listed(left)
         .map(|paths| format!("{name} leaves what it writes to {paths} behind if a task moves to another host"));
-    kept.into_iter().chain(lost).chain(left).chain(passed_over(state, service)).collect()
+    kept.into_iter().chain(left).chain(passed_over(state, service)).collect()
 }
 
-/// Names the volumes without a name that a slot no longer has: a deploy with Swarm's meaning has ended its claim, or their
+/// Names the volumes without a name that a slot no longer has: a deploy below level 9 has ended its claim, or their
 /// host has failed before it could report them.
 fn passed_over<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = String> + use<'a> {
     let kept = reported(state, service).filter(|(_, it, fate)| it.behind == MountKind::Unnamed && fate.ties());
@@ -137,7 +123,7 @@ fn passed_over<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = 
     })
 }
 
-/// Warns of the data that tasks have kept so far, if a deploy with Swarm's meaning is about to end that.
+/// Warns of the data that tasks have kept so far, if a deploy with Swarm's meaning is about to end that. It does below level 9.
 pub fn of_discarding(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let claims = state.claims_of_service(&spec.name).filter(|claim| claim.is_unnamed() && claim.counts_for(spec));
     let warning = |claim| {
@@ -224,11 +210,7 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
     let passed = seen.flat_map(|service| {
         let finding =
             |message| pb::Finding::new(Code::DataPassedOver.as_str(), "", service.spec.name.as_str(), message);
-        service
-            .keeps_unnamed()
-            .then(|| passed_over(state, service))
-            .into_iter()
-            .flatten()
+        passed_over(state, service)
             .chain(of_lost_history(state, service, witnesses))
             .chain(doubled(state, service, holders))
             .map(finding)

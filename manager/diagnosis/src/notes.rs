@@ -6,15 +6,11 @@ use shoal_proto::pb;
 use shoal_state::{Service, State};
 use std::collections::BTreeMap;
 
-use crate::mounts::kept_unnamed;
-
 pub(crate) fn of_service(state: &State, service: &Service) -> impl Iterator<Item = pb::Finding> {
     let note = |code: Code, message| pb::Finding::new(code.as_str(), "", service.spec.name.as_str(), message);
     let completed = completed(state, service).map(|message| note(Code::TaskCompleted, message));
     let automatic = automatic(state, service).map(|message| note(Code::AddressNotFixed, message));
-    [completed, automatic, undecided(state, service).map(|message| note(Code::UnnamedKept, message))]
-        .into_iter()
-        .flatten()
+    [completed, automatic].into_iter().flatten()
 }
 
 /// The first fixed address that the service lacks.
@@ -38,20 +34,6 @@ fn completed(state: &State, service: &Service) -> Option<String> {
     let (first, more) = (tasks.next()?.name(), tasks.count());
     let others = if more > 0 { format!(" (and {more} more)") } else { String::new() };
     Some(format!("{first} has ended with 0, and is not started again{others}"))
-}
-
-/// Release 0.2 did not record whether a stack wants these volumes kept, so they are until a later release deploys it.
-fn undecided(state: &State, service: &Service) -> Option<String> {
-    let labels = &service.spec.labels;
-    let is_undecided = service.keeps_unnamed() && !setting::is_of_up(labels);
-    let paths = Vec::from_iter(is_undecided.then(|| kept_unnamed(state, service)).into_iter().flatten());
-    (!paths.is_empty()).then(|| {
-        format!(
-            "{} keeps what it writes to {}, and then no longer moves if its host fails",
-            service.spec.name,
-            paths.join(", ")
-        )
-    })
 }
 
 #[cfg(test)]

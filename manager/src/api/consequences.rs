@@ -48,6 +48,9 @@ fn of(state: &CallerState, caller: Caller, command: &Command, omitted: &BTreeSet
     let mut found = Consequences::omitting(state.whole(), &after, omitted);
     found.warnings.extend(guards::warnings(state.whole(), &after, state.rights(), command));
     found.warnings.extend(exposures(state, caller, &after, command));
+    if !matches!(command, Command::RollBackStack { .. } | Command::UpdateService { rollback: true, .. }) {
+        found.refusals.extend(shoal_control::image_refusals(state.whole(), &after));
+    }
     found.refusals.extend(certificates::refusals(state, caller, &after));
     state.redact(found.refusals.iter_mut().map(|it| &mut it.reason).chain(&mut found.warnings));
     found

@@ -27,6 +27,7 @@ pub(super) async fn create(
         let spec = Box::new(spec(state, filled, manager.node, None)?);
         let mut warnings = warnings(state, &spec, None);
         let has_consequences = spec.mounts().next().is_some()
+            || state.whole().may_have_data(&spec)
             || !spec.publish.is_empty()
             || !spec.routes.is_empty()
             || spec.networks.len() > 1
@@ -182,7 +183,8 @@ fn spec(
     before: Option<&ServiceSpec>,
 ) -> Result<ServiceSpec, Rejection> {
     let spec = asked.ok_or_else(|| Invalid::new("spec", "", "the spec of a service"))?;
-    let spec = service_spec(spec, |name| state.network_for(Right::Use, name, on).map(|n| n.id))?;
+    let mut spec = service_spec(spec, |name| state.network_for(Right::Use, name, on).map(|n| n.id))?;
+    before.inspect(|before| spec.take_back_disposable(&before.labels));
     limits::check_count(state, std::iter::once(&spec))?;
     Ok(accepted(state, spec, before)?)
 }
@@ -198,6 +200,7 @@ pub(super) fn accepted(
         // The same image has the same platforms, whether or not the client knows them.
         spec.placement.platforms.clone_from(&before.placement.platforms);
     }
+    spec.follow_path_labels()?;
     let had: Vec<_> = before.into_iter().flat_map(ServiceSpec::containers).map(|container| &container.labels).collect();
     spec.containers().try_for_each(|container| label::refuse_reserved(&container.labels, &had))?;
     limits::check_size(state, &spec, before)?;

@@ -1,11 +1,12 @@
 //! Deploys, lists, rolls back and removes stacks.
 
 use shoal_common::{
-    Invalid, Name, NetworkId, NodeId,
+    Invalid, Level, Name, NetworkId, NodeId,
     copy::CopyPath,
     docker_socket::DockerSocket,
     file::{Content, FileKind},
     text::cut,
+    unnamed::UnnamedVolumes,
     user::Right,
 };
 use shoal_proto::{
@@ -56,7 +57,7 @@ pub(super) async fn deploy(
     let of_policies = shoal_diagnosis::policy::warnings::of_stack(state.whole(), state.rights(), &spec);
     let of_names = shoal_diagnosis::names::of_stack(state.whole(), state.rights(), &name, &spec);
     let of_snapshots = own().flat_map(|spec| shoal_diagnosis::snapshots::warnings::of_service(state.whole(), spec));
-    let discarding = own().filter(|_| unnamed == Some(shoal_common::unnamed::UnnamedVolumes::Discard));
+    let discarding = own().filter(|_| state.level < Level::V0_5 && unnamed == Some(UnnamedVolumes::Discard));
     let mut warnings: Vec<String> = shared
         .chain(discarding.flat_map(|spec| shoal_diagnosis::mounts::of_discarding(&state, spec)))
         .chain(own().filter_map(DockerSocket::note))

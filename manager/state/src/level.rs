@@ -56,10 +56,13 @@ impl Command {
             }
             Self::CreateContainer { spec, node: _ } => of_run(spec),
             Self::DeployStack { spec, name: _, prune: _, unnamed: _, commit: _ } => of_stack(spec),
+            Self::ReportContainers { volumes, reports: _ } => {
+                let mut mounts = volumes.iter().flat_map(|report| report.mounts.values().flatten());
+                if mounts.any(|mount| mount.holds.is_some()) { Level::V0_5 } else { Level::OLDEST }
+            }
 
             // A new variant of one of their parts fails a test, until it has its level here.
             Self::Orchestrate { changes: _ }
-            | Self::ReportContainers { reports: _, volumes: _ }
             | Self::ChangeData { change: _ }
             | Self::ChangeRoutes { change: _ }
             | Self::ChangeSnapshots { change: _ }

@@ -87,6 +87,9 @@ impl State {
             self.adopt_endpoints();
             self.release_all_unusable();
         }
+        if from < Level::V0_5 && to >= Level::V0_5 {
+            Vec::from_iter(self.services.keys().copied()).into_iter().for_each(|service| self.settle_unnamed(service));
+        }
         Ok(Reply::Done)
     }
 }

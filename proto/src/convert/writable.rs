@@ -3,7 +3,7 @@
 use crate::pb;
 use shoal_common::{
     Invalid, TaskId,
-    unnamed::UnnamedVolumes,
+    unnamed::{Holds, SwarmSlot, UnnamedVolumes},
     writable::{Disk, HostMounts, MountKind, SlotData, WritableMount},
 };
 
@@ -19,6 +19,7 @@ pub(super) fn host_mounts(on_wire: Vec<pb::MountReport>) -> Result<HostMounts, I
             volume: row.volume.map(|name| parsed("volume", &name)).transpose()?,
             source: row.source,
             disk: row.disk,
+            holds: Holds::ALL.into_iter().find(|it| it.as_str() == row.holds),
         };
         bytes += mount.bytes();
         if bytes > WritableMount::REPORT_MAX_BYTES {
@@ -30,14 +31,16 @@ pub(super) fn host_mounts(on_wire: Vec<pb::MountReport>) -> Result<HostMounts, I
 }
 
 pub(super) fn mount_reports(all: &HostMounts) -> Vec<pb::MountReport> {
-    let row = |task: &TaskId, WritableMount { at, behind, volume, source, disk }: WritableMount| pb::MountReport {
-        task: task.0,
-        path: at.to_string(),
-        behind: behind.as_str().to_owned(),
-        volume: volume.map(Into::into),
-        source,
-        disk,
-    };
+    let row =
+        |task: &TaskId, WritableMount { at, behind, volume, source, disk, holds }: WritableMount| pb::MountReport {
+            task: task.0,
+            path: at.to_string(),
+            behind: behind.as_str().to_owned(),
+            volume: volume.map(Into::into),
+            source,
+            disk,
+            holds: holds.map(Holds::as_str).unwrap_or_default().to_owned(),
+        };
     all.iter().flat_map(|(task, mounts)| mounts.iter().map(move |mount| row(task, mount.clone()))).collect()
 }
 
@@ -49,6 +52,8 @@ impl TryFrom<pb::SlotData> for SlotData {
         let disk = |point: String| if point.is_empty() { Disk::Network } else { Disk::MountedAt(point) };
         Ok(Self {
             discards_unnamed: data.discards_unnamed,
+            swarm: SwarmSlot::ALL.into_iter().find(|it| it.as_str() == data.swarm),
+            keep: data.keep.iter().map(|at| parsed("keep", at)).collect::<Result<_, _>>()?,
             unnamed: unnamed.collect::<Result<_, Invalid>>()?,
             disks: data.disks.into_iter().map(|(source, point)| (source, disk(point))).collect(),
             to_restore: data.to_restore.iter().map(|at| parsed("to_restore", at)).collect::<Result<_, _>>()?,
@@ -57,13 +62,15 @@ impl TryFrom<pb::SlotData> for SlotData {
 }
 
 impl From<&SlotData> for pb::SlotData {
-    fn from(SlotData { discards_unnamed, unnamed, disks, to_restore }: &SlotData) -> Self {
+    fn from(SlotData { discards_unnamed, unnamed, disks, to_restore, swarm, keep }: &SlotData) -> Self {
         let point = |disk: &Disk| match disk {
             Disk::MountedAt(point) => point.clone(),
             Disk::Network => String::new(),
         };
         Self {
             discards_unnamed: *discards_unnamed,
+            swarm: swarm.map(SwarmSlot::as_str).unwrap_or_default().to_owned(),
+            keep: keep.iter().map(ToString::to_string).collect(),
             unnamed: unnamed.iter().map(|(at, name)| (at.to_string(), name.to_string())).collect(),
             disks: disks.iter().map(|(source, disk)| (source.clone(), point(disk))).collect(),
             to_restore: to_restore.iter().map(ToString::to_string).collect(),

@@ -262,24 +262,16 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
         }
         sh(lab, "m1", "shoal exec shop_app.1 test -e /app/pid")?;
 
-        let said = sh(lab, "m1", "RELEASE=3 shoal stack deploy -c compose.yaml --resolve-image never shop")?;
-        ensure!(
-            said.contains("starts without the data in /state") && said.contains("loses what it writes to"),
-            "{said}"
-        );
+        sh(lab, "m1", "RELEASE=3 shoal stack deploy -c compose.yaml --resolve-image never shop")?;
         sh(lab, "m1", "shoal service update --force shop_app")?;
-        eventually("it has Swarm's meaning", SETTLE_TIMEOUT, || {
-            ensure!(read("/state/log")?.is_empty());
-            Ok(())
-        })?;
-        let said = sh(lab, "m1", "shoal service create --name own --update-monitor 0s --no-resolve-image app:2 idle")?;
-        ensure!(said.contains("own loses what it writes to /app, /code, /state"), "{said}");
+        let state = read("/state/log")?;
+        ensure!(state.starts_with("1\n2\n3\n"), "{state}");
         Ok(())
     })
 }
 
 #[test]
-fn a_drain_moves_what_a_task_writes_as_it_ends_and_up_names_data_that_was_passed_over() -> anyhow::Result<()> {
+fn a_drain_moves_what_a_task_writes_as_it_ends_and_either_command_keeps_it() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let sh = |line: &str| sh(lab, "m1", line);
         let keys = "image: declares, command: [sh, -c, 'trap \"echo mark >>/d/mark; exit\" TERM; sleep 1d & wait']";
@@ -291,9 +283,8 @@ fn a_drain_moves_what_a_task_writes_as_it_ends_and_up_names_data_that_was_passed
         ensure!(sh("shoal exec shop_db.1 cat /d/mark")? == "mark\n");
 
         sh("shoal stack deploy -c compose.yaml --resolve-image never shop && shoal service update --force shop_db")?;
-        let said = sh("shoal up -p shop --resolve-image never")?;
-        let is_back = sh("shoal exec shop_db.1 cat /d/mark").is_ok();
-        ensure!(is_back || said.contains("runs without what it had earlier in /d"), "{said}");
+        sh("shoal up -p shop --resolve-image never")?;
+        ensure!(sh("shoal exec shop_db.1 cat /d/mark")?.starts_with("mark\nmark\n"));
         Ok(())
     })
 }

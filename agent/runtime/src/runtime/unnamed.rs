@@ -3,7 +3,7 @@
 //! That is a rename, which the container's mount follows, so it works while the container runs. The record names the new
 //! volume first. As long as the container's own directory still exists, the next call finishes the work.
 
-use shoal_common::name::Labels;
+use shoal_common::{name::Labels, unnamed::Holds};
 use std::{
     fs, io,
     os::unix::fs::{MetadataExt as _, symlink},
@@ -38,6 +38,8 @@ pub struct WritableMounts {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Keep {
     IfWritten,
+    /// If it has been written to, and holds more than [`Holds::Files`].
+    IfDatabase,
     Always,
 }
 
@@ -57,6 +59,11 @@ impl Runtime {
         Ok(merge::unnamed_paths(&self.0.images.inspect(&config.spec.image)?.config, &config.options))
     }
 
+    pub async fn search_volume(&self, name: &str) -> Result<Holds, Error> {
+        let path = self.volumes_dir().join(name);
+        blocking("search a volume", move || Ok(volumes::search(&path))).await
+    }
+
     /// Turns the container's own volume at this path into the volume with the first of `names` that is free.
     /// If named volumes are on another file system, that has to wait for the container's end.
     pub async fn keep_own_volume(
@@ -72,7 +79,13 @@ impl Runtime {
             let Ok(record) = this.record(&id) else { return Ok(()) };
             let Some(n) = record.image_volumes.iter().position(|it| *it == at) else { return Ok(()) };
             let own = this.dir(&id).volumes().join(n.to_string());
-            if !own.exists() || (when == Keep::IfWritten && !is_written(&record, &this.dir(&id), &own, &at)) {
+            let is_written = || is_written(&record, &this.dir(&id), &own, &at);
+            let is_wanted = || match when {
+                Keep::IfWritten => is_written(),
+                Keep::IfDatabase => is_written() && volumes::search(&own) != Holds::Files,
+                Keep::Always => true,
+            };
+            if !own.exists() || !is_wanted() {
                 return Ok(());
             }
             let copy = match volumes::is_beside(&this.volumes_dir(), &own) {

@@ -4,6 +4,7 @@
 //! Each rule of this release that changes something that runs adds its notices to [`of_cluster`]. The next release removes them.
 
 mod jobs;
+pub(super) mod unnamed;
 
 use serde::Serialize;
 use shoal_common::{
@@ -24,6 +25,8 @@ const SHOWN_SUBJECTS: usize = 20;
 pub(super) struct Answers {
     /// Those that the user may see.
     pub(super) services: Vec<pb::Service>,
+    /// The writable mounts of the services that [`unnamed::concerned`] names.
+    pub(super) mounts: Vec<pb::TaskMount>,
 }
 
 /// One change, with all that it concerns.
@@ -61,9 +64,10 @@ impl fmt::Display for Notice {
     }
 }
 
-pub(super) fn of_cluster(Answers { services }: &Answers) -> Vec<Notice> {
+pub(super) fn of_cluster(Answers { services, mounts }: &Answers) -> Vec<Notice> {
     let later = |it: Notice| Notice { change: format!("from the next 'up' on, {}", it.change), ..it };
-    changed_defaults(services, &|_, _| true).into_iter().map(later).chain(jobs::notice(services)).collect()
+    let defaults = changed_defaults(services, &|_, _| true).into_iter().map(later);
+    defaults.chain(jobs::notice(services)).chain(unnamed::notices(services, mounts)).collect()
 }
 
 /// The changed defaults that take effect if `up` deploys these specs. `present` are the cluster's services.
@@ -254,7 +258,11 @@ mod tests {
             (OF_0_3, "command: 'a # b'".to_owned(), &["as a list"]),
             (OF_0_4, format!("{routed}, command: a && b, deploy: {{replicas: 2}}"), &[]),
         ] {
-            assert_advises(&of_cluster(&Answers { services: vec![deployed(&keys, labels)] }), lines, &keys);
+            assert_advises(
+                &of_cluster(&Answers { services: vec![deployed(&keys, labels)], ..Answers::default() }),
+                lines,
+                &keys,
+            );
         }
     }
 
@@ -263,7 +271,7 @@ mod tests {
         let of_stack = pb::Service { discards_unnamed: true, ..deployed("init: true", OF_0_2) };
         let mut alone = deployed("init: true", OF_0_2);
         alone.spec.as_mut().unwrap().labels.clear();
-        assert_eq!(of_cluster(&Answers { services: vec![of_stack, alone] }), []);
+        assert_eq!(of_cluster(&Answers { services: vec![of_stack, alone], ..Answers::default() }), []);
     }
 
     #[test]
@@ -271,7 +279,7 @@ mod tests {
         for (policy, lines) in [("", &["{condition: on-failure}"][..]), (", restart_policy: {max_attempts: 2}", &[])] {
             let keys = format!("deploy: {{mode: replicated-job{policy}}}");
             let services = vec![pb::Service { discards_unnamed: true, ..deployed(&keys, OF_0_2) }];
-            assert_advises(&of_cluster(&Answers { services }), lines, &keys);
+            assert_advises(&of_cluster(&Answers { services, ..Answers::default() }), lines, &keys);
         }
     }
 
@@ -298,7 +306,9 @@ mod tests {
         for (index, spec) in services.iter_mut().flat_map(|it| &mut it.spec).enumerate() {
             spec.name = format!("shop_{index}");
         }
-        let [notice] = &of_cluster(&Answers { services })[..] else { panic!("expected one notice") };
+        let [notice] = &of_cluster(&Answers { services, ..Answers::default() })[..] else {
+            panic!("expected one notice")
+        };
         let line = notice.to_string();
         assert!(notice.subjects.len() == 5_000 && line.contains(" and 4980 more: ") && line.len() < 500, "{line}");
     }

@@ -3,6 +3,7 @@
 
 mod addresses;
 mod data;
+pub(crate) mod images;
 mod mesh;
 pub(crate) mod networks;
 mod schedules;

@@ -20,7 +20,7 @@ use shoal_state::{Node, Service, State, Task};
 use shoal_template::{Budget, Template};
 
 use super::{
-    filter::Refusal,
+    filter::{Refusal, unmet},
     sentence::{Tally, clause},
     shares, sharing, together,
 };
@@ -67,7 +67,7 @@ impl<'v> Data<'v> {
             free,
             resting,
             apart,
-            unnamed: crate::unnamed::hosts(service, state),
+            unnamed: crate::unnamed::hosts(service, state, &|node| unmet(node, &service.spec.placement).is_none()),
             defined: defined_by_hosts(service, state),
             mount_points: shares::mount_points(&service.spec, state),
             are_shares_unchecked: shares::are_unchecked(&service.spec, state),

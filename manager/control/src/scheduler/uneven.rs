@@ -16,6 +16,7 @@ use super::{
 use crate::{
     board::{Board, TaskView},
     slot_data::is_tied,
+    unnamed,
 };
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,7 +66,8 @@ pub fn steps(service: &Service, state: &State) -> Vec<Step> {
 
 /// The nodes that may have tasks of the service.
 fn spots<'a>(service: &Service, tasks: impl Iterator<Item = TaskView<'a>>, board: &Board<'_>) -> Vec<Spot> {
-    if service.spec.mode == Mode::Global || is_tied(service, board.state) {
+    let has_dump = || unnamed::volumes(service, board.state).next().is_some();
+    if service.spec.mode == Mode::Global || is_tied(service, board.state) || has_dump() {
         return Vec::new();
     }
     let mut on: BTreeMap<NodeId, Vec<TaskId>> = BTreeMap::new();

@@ -1,5 +1,7 @@
 //! What follows from the mounts that hosts report: volumes without a name, and disks.
 
+mod swarm;
+
 use shoal_common::{
     NodeId, ServiceId, TaskId,
     data::VolumeInstanceId,
@@ -48,7 +50,7 @@ fn reports(lab: &mut Lab, task: TaskId, mount: WritableMount, backing: Option<Ba
 }
 
 fn made(behind: MountKind) -> WritableMount {
-    WritableMount { at: at(), behind, volume: None, source: None, disk: None }
+    WritableMount { at: at(), behind, volume: None, source: None, disk: None, holds: None }
 }
 
 fn writes(lab: &mut Lab, task: TaskId) -> VolumeName {
@@ -240,28 +242,6 @@ fn a_successor_makes_way_for_what_its_predecessor_has_written_meanwhile() {
     let last = only(&lab, db);
     assert!(last.id > next && last.is_serving() && last.spec.container.image == "new");
     assert_eq!((last.node, last.data.unnamed), (old.node, [(at(), volume)].into()));
-}
-
-#[test]
-fn a_deploy_decides_without_a_new_task_and_a_service_by_itself_discards() {
-    let mut lab = Lab::new(2);
-    let db = deploy(&mut lab, None, |_| {});
-    lab.settle();
-    let task = only(&lab, db).id;
-    writes(&mut lab, task);
-    for (decision, keeps) in [(Some(UnnamedVolumes::Discard), false), (None, false), (Some(UnnamedVolumes::Keep), true)]
-    {
-        deploy(&mut lab, decision, |_| {});
-        lab.settle();
-        let now = only(&lab, db);
-        assert_eq!((now.id, now.data.discards_unnamed, lab.state.claims.len()), (task, !keeps, usize::from(keeps)));
-    }
-    let own =
-        lab.create("own", 1, |spec| drop(spec.container.labels.insert(label::STACK.to_owned(), "own".to_owned())));
-    lab.settle();
-    let task = only(&lab, own).id;
-    writes(&mut lab, task);
-    assert_eq!(lab.state.claims_of_service(&"own".parse().unwrap()).count(), 0);
 }
 
 #[test]

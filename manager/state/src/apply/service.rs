@@ -13,7 +13,7 @@ mod update;
 pub(super) mod version;
 
 use shoal_common::{
-    Invalid, LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
+    Invalid, Level, LogIndex, NetworkId, ServiceId, TaskId, Timestamp,
     service::{Mode, ServiceSpec},
 };
 use std::{
@@ -172,6 +172,12 @@ impl State {
             || self.restart_in_place(&before.spec) != self.restart_in_place(spec)
         {
             self.settle_resumes(id);
+        }
+        if self.level >= Level::V0_5
+            && (before.spec.labels != spec.labels
+                || before.spec.has_interchangeable_replicas() != spec.has_interchangeable_replicas())
+        {
+            self.settle_unnamed(id);
         }
         self.renew_live_files(id);
         self.collect_files();

@@ -4,13 +4,13 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    Name, NodeId, Timestamp,
+    Level, Name, NodeId, Timestamp,
     data::{Claimed, SlotName, Storage, VolumeInstanceId, VolumeInstances},
     directory::DataKind,
     inventory::Inventory,
     name::Labels,
     service::{Mount, ServiceSpec, VolumeName},
-    unnamed::TaskPath,
+    unnamed::{Holds, TaskPath},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -30,6 +30,17 @@ pub struct Claim {
     pub source: String,
     /// `None` if the data was abandoned. In that case the slot waits for no volume of this name until it has run again.
     pub data: Option<Data>,
+    /// For a volume without a name, from level 9 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_use: Option<LastUse>,
+}
+
+/// What the last task that had a volume without a name has shown. It outlasts the service, like its claim.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LastUse {
+    pub image: String,
+    pub holds: Holds,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -106,6 +117,9 @@ impl State {
     /// What the log needs to know of a host's report. `None` if nothing in it is new.
     pub fn volumes_report(&self, node: NodeId, inventory: Inventory) -> Option<VolumesReport> {
         let Inventory { volumes, mut instances, mut removed, mut mounts } = inventory;
+        if self.level < Level::V0_5 {
+            mounts.values_mut().flatten().for_each(|mount| mount.holds = None);
+        }
         mounts.retain(|task, mounts| {
             let task = self.tasks.get(task).filter(|task| task.node == Some(node) && !task.status.state.is_terminal());
             self.level >= migration::KNOWS_MOUNTS && task.is_some_and(|task| task.mounts != task.mounts_after(mounts))

@@ -74,7 +74,7 @@ pub struct Service {
     /// `None` before level 6, and for a service of root's that is in no stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
-    /// Whether volumes without a name end with each task, although the service belongs to a stack.
+    /// Whether volumes without a name have Swarm's meaning, although the service belongs to a stack.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub discards_unnamed: bool,
     /// The directories that its tasks have found on a network file system, by their sources in the spec.

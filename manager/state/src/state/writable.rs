@@ -1,18 +1,20 @@
 //! What follows from the writable mounts that hosts have reported for their tasks.
 
 use shoal_common::{
-    NodeId,
+    Level, NodeId,
     data::SlotName,
     directory::DataKind,
-    service::{Mount, MountSource, ServiceSpec, UpdateOrder},
+    service::{Mode, Mount, MountSource, ServiceSpec, UpdateOrder},
+    setting::KEEP,
     task::Slot,
-    unnamed::{self, TaskPath},
+    unnamed::{self, Holds, SwarmSlot, TaskPath},
     writable::{Disk, Fate, MountKind, SlotData, WritableMount},
 };
 
 use super::{Claim, Data, Service, State, Task};
 
 impl Service {
+    /// Whether it keeps volumes without a name as `up` does, without the exceptions of a [`SwarmSlot`].
     pub fn keeps_unnamed(&self) -> bool {
         !self.discards_unnamed && unnamed::is_kept_by_default(&self.spec.container)
     }
@@ -36,9 +38,17 @@ impl Task {
 
     /// What becomes of the data in one of the task's mounts.
     pub fn fate(&self, mount: &WritableMount) -> Fate {
-        let keeps = !self.data.discards_unnamed && unnamed::is_kept_by_default(&self.spec.container);
-        let keeps = keeps && self.spec.container_of(&mount.at).is_some_and(|container| mount.at.is_kept_in(container));
-        mount.behind.durability(self.asked_at(&mount.at), keeps)
+        let is_claimable = match (self.data.swarm_at(&mount.at), &mount.volume) {
+            (None, _) | (Some(SwarmSlot::Distinct), None) => true,
+            (Some(SwarmSlot::Interchangeable), None) => false,
+            (Some(_), Some(_)) => mount.holds != Some(Holds::Dump),
+        };
+        mount.behind.durability(self.asked_at(&mount.at), is_claimable && self.may_keep(&mount.at))
+    }
+
+    /// Whether a volume without a name at this path can be the slot's.
+    fn may_keep(&self, at: &TaskPath) -> bool {
+        self.data.keeps_unnamed(&self.spec.container) && self.spec.container_of(at).is_some_and(|it| at.is_kept_in(it))
     }
 
     /// The source under which the slot would claim the data in one of the task's mounts.
@@ -65,6 +75,24 @@ impl Task {
 }
 
 impl State {
+    /// Whether each slot of the service is a [`SwarmSlot`]. A one-off command has no next task that could get its volumes.
+    pub fn has_swarm_slots(&self, service: &Service) -> bool {
+        self.level >= Level::V0_5 && !service.keeps_unnamed() && service.spec.one_off_of().is_none()
+    }
+
+    /// A task that ends because its service shrinks stays one of several.
+    fn swarm_slot(&self, service: &Service, task: &Task) -> Option<SwarmSlot> {
+        let was_interchangeable = task.data.swarm == Some(SwarmSlot::Interchangeable);
+        let is_interchangeable = match (task.slot, service.spec.mode) {
+            (Slot::Node(_), _) => false,
+            (Slot::Replica(2..), _) => !service.spec.tells_replicas_apart(),
+            (Slot::Replica(_), Mode::Replicated { replicas: 0 }) => was_interchangeable,
+            (Slot::Replica(_), _) => service.spec.has_interchangeable_replicas(),
+        };
+        let slot = if is_interchangeable { SwarmSlot::Interchangeable } else { SwarmSlot::Distinct };
+        self.has_swarm_slots(service).then_some(slot)
+    }
+
     /// Whether a slot of this service may have to find data again. Most services have none, and this check is cheap.
     pub fn may_have_data(&self, spec: &ServiceSpec) -> bool {
         spec.keeps_data() || (!self.claims.is_empty() && self.claims_of_service(&spec.name).next().is_some())
@@ -100,7 +128,7 @@ impl State {
     /// The slot's data at a path where this task has another volume without a name. The task that it has replaced may
     /// have written there first while both ran.
     pub fn data_lacked_by<'a>(&'a self, task: &Task) -> Option<&'a Data> {
-        let mut own = task.mounts.iter().filter(|it| it.behind == MountKind::Unnamed && task.fate(it).ties());
+        let mut own = task.mounts.iter().filter(|it| it.behind == MountKind::Unnamed && task.may_keep(&it.at));
         own.find_map(|mount| {
             let (.., data) = self.unnamed_claims(task.slot_name()).find(|(at, ..)| *at == mount.at)?;
             (Some(data.node) != task.node || data.storage.volume() != mount.volume.as_ref()).then_some(data)
@@ -126,8 +154,11 @@ impl State {
     /// What the node must know of the data of the task's slot.
     pub(crate) fn slot_data(&self, task: &Task, node: NodeId) -> SlotData {
         let Some(service) = self.services.get(&task.service) else { return task.data.clone() };
-        let discards_unnamed = service.discards_unnamed && unnamed::is_kept_by_default(&task.spec.container);
-        let mut data = SlotData { discards_unnamed, ..SlotData::default() };
+        let swarm = self.swarm_slot(service, task);
+        let discards_unnamed =
+            swarm.is_none() && service.discards_unnamed && unnamed::is_kept_by_default(&task.spec.container);
+        let keep = KEEP.paths(&service.spec.labels).filter(|_| swarm.is_some()).collect();
+        let mut data = SlotData { discards_unnamed, swarm, keep, ..SlotData::default() };
         if let Some(record) =
             (!self.snapshots.slots.is_empty()).then(|| self.snapshots.slots.get(&task.slot_name())).flatten()
         {

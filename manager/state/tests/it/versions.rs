@@ -7,6 +7,7 @@ use shoal_common::{
     policy::PolicyMode,
     service::{Job, Publish, PublishMode, ServiceSpec, UpdateState},
     task::{Slot, TaskState},
+    unnamed::SwarmSlot,
 };
 use shoal_state::{Command, Outcome, Rejection, TaskChange};
 use std::sync::Arc;
@@ -171,8 +172,9 @@ fn an_update_that_was_paused_before_level_6_leaves_its_slots_their_good_version(
     let mut expected = seen(&w);
 
     w.upgrade();
-    // The host only learns the policy by which it restarts the task while no manager answers.
+    // The host only learns the policy by which it restarts the task while no manager answers, and that it keeps its volumes.
     let task = Arc::make_mut(expected.tasks.get_mut(&w.task(id, 1)).unwrap());
+    assert_eq!(task.data.swarm.replace(SwarmSlot::Distinct), None);
     assert_eq!(task.restart.replace(w.state.services[&id].spec.restart), None);
     assert_eq!((seen(&w).tasks, seen(&w).ingress), (expected.tasks, expected.ingress), "the host has nothing to do");
     w.report(2, w.task(id, 1), TaskState::Failed);

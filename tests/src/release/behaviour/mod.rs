@@ -22,6 +22,16 @@ use case::Case;
 
 const FILE: &str = "behaviour.json";
 
+/// The answers that this release changes on purpose: the case, the step, and the new answer. Each has its step under "Before
+/// you upgrade" in the changelog. The next release empties this.
+const CHANGED: &[(&str, &str, &str)] = &[
+    ("cache-stack", "recovered read cache /data/starts", "started started"),
+    ("cache-stack", "lost tasks cache", "none"),
+    ("cache-stack", "lost where cache", "none"),
+    ("cache-untouched", "recovered read cache /data/starts", "started started"),
+    ("cache-untouched", "lost tasks cache", "none"),
+];
+
 /// By case, a line `STEP => ANSWER` for each step.
 type Record = BTreeMap<String, Vec<String>>;
 
@@ -54,7 +64,7 @@ pub fn judge(program: &Path, old: Option<&Path>) -> anyhow::Result<()> {
     let mut wrong = Vec::new();
     for project in phases::run(&cases, old.unwrap_or(program), program)? {
         let (name, seen) = (&project.case.name, &project.answers);
-        let expected = &expected[name];
+        let expected = &Vec::from_iter(expected[name].iter().map(|line| as_of_today(name, line)));
         if seen != expected {
             eprintln!("--- {name}\n{}", project.transcript);
             let only = |these: &[String], others: &[String], word: &str| -> String {
@@ -65,6 +75,11 @@ pub fn judge(program: &Path, old: Option<&Path>) -> anyhow::Result<()> {
     }
     ensure!(wrong.is_empty(), "{} of {} cases differ:\n{}", wrong.len(), cases.len(), wrong.join("\n"));
     Ok(())
+}
+
+fn as_of_today(case: &str, line: &str) -> String {
+    let changed = CHANGED.iter().find(|(of, step, _)| *of == case && line.starts_with(&format!("{step} => ")));
+    changed.map_or_else(|| line.to_owned(), |(_, step, answer)| format!("{step} => {answer}"))
 }
 
 fn read(dir: &Path) -> anyhow::Result<Option<Record>> {

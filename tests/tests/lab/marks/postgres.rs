@@ -69,13 +69,31 @@ impl<'a> Shop<'a> {
 
     /// A database that has started empty answers too, and then lacks the table.
     fn ask(&self, query: &str) -> anyhow::Result<()> {
-        for (name, port, _) in self.databases {
+        self.ask_each(self.databases, query)
+    }
+
+    fn ask_each(&self, databases: &[(&str, u16, &str)], query: &str) -> anyhow::Result<()> {
+        for (name, port, _) in databases {
             let line = format!("/usr/bin/python3 client.py {port}");
             eventually(name, SETTLE_TIMEOUT, || sh(self.lab, "m1", &format!("{line} 'select 1'")))?;
             let count = sh(self.lab, "m1", &format!("{line} '{query}'")).context(name.to_string())?;
             ensure!(count == "1000\n", "{name} has {count} rows");
         }
         Ok(())
+    }
+
+    fn outlives_an_update_and_a_crash_under_swarms_commands(&self) -> anyhow::Result<()> {
+        let (databases, sh) = ([("old_db", 5004, ""), ("own", 5005, "")], |line: &str| sh(self.lab, "m1", line));
+        let keys = "image: 'postgres:17', environment: [POSTGRES_PASSWORD=p, 'R=$R'], ports: ['5004:5432']";
+        let file = format!("services: {{db: {{{keys}, deploy: {{update_config: {{monitor: 0s}}}}}}}}");
+        fs::write(self.lab.dir("m1")?.join("stack.yaml"), file)?;
+        sh("R=1 shoal stack deploy -c stack.yaml old")?;
+        sh("shoal service create --name own -p 5005:5432 -e POSTGRES_PASSWORD=p --update-monitor 0s postgres:17")?;
+        self.ask_each(&databases, "create table book as select generate_series(1, 1000); select count(*) from book")?;
+        sh("R=2 shoal stack deploy -c stack.yaml old && shoal service update --env-add R=2 own")?;
+        self.ask_each(&databases, "select count(*) from book").context("after an update")?;
+        sh("for it in old_db own; do shoal exec $it.1 sh -c 'kill -QUIT 1'; done; true")?;
+        self.ask_each(&databases, "select count(*) from book").context("after a crash")
     }
 
     fn outlives_a_release_a_reboot_and_its_host(&self) -> anyhow::Result<()> {
@@ -99,6 +117,13 @@ impl<'a> Shop<'a> {
 #[test]
 fn a_database_keeps_its_rows_with_no_volume_with_one_too_high_and_with_a_relative_path() -> anyhow::Result<()> {
     in_lab(SHAPE, |lab| Shop::open(lab, &DATABASES, &built()?)?.outlives_a_release_a_reboot_and_its_host())
+}
+
+#[test]
+fn a_database_without_a_volume_keeps_its_rows_under_stack_deploy_and_service_create() -> anyhow::Result<()> {
+    in_lab(SHAPE, |lab| {
+        Shop::open(lab, &DATABASES[..1], &built()?)?.outlives_an_update_and_a_crash_under_swarms_commands()
+    })
 }
 
 #[test]

@@ -24,17 +24,96 @@ fn the_volume_of_a_standalone_container_goes_only_on_request() -> anyhow::Result
         // With --node, the client does not know the image.
         for (host, flag) in [("m1", ""), ("w1", "--node w1")] {
             let run = |name: &str, more: &str| {
-                sh(lab, "m1", &format!("shoal run {flag} {more} --name {name} declares sh -c 'echo {name} >/d/mark'"))
+                sh(
+                    lab,
+                    "m1",
+                    &format!("shoal run {flag} {more} --name {name} declares sh -c 'echo {name} >/d/written'"),
+                )
             };
             run("auto", "--rm")?;
             ["asked", "removed", "pruned"].into_iter().try_for_each(|name| run(name, "").map(drop))?;
             sh(lab, host, "shoal rm -v asked && shoal rm removed && shoal container prune -f")?;
-            has_on_disk(lab, host, "mark", "pruned\nremoved\n")?;
+            has_on_disk(lab, host, "written", "pruned\nremoved\n")?;
             sh(lab, host, "shoal volume prune -f")?;
-            has_on_disk(lab, host, "mark", "")?;
+            has_on_disk(lab, host, "written", "")?;
             run("left", "")?;
         }
         sh(lab, "w1", "shoal leave")?;
-        has_on_disk(lab, "w1", "mark", "left\n")
+        has_on_disk(lab, "w1", "written", "left\n")
+    })
+}
+
+/// Each program adds a line to a file at its start. The name of the file says what kind of program it is.
+fn stack(image: &str, release: u32, keys_of_site: &str) -> String {
+    let service = |name: &str, file: &str, replicas: u32, keys: &str| {
+        format!(
+            "  {name}: {{image: {image}, command: [sh, -c, 'echo {release} >>/d/{file}; exec sleep 1d'], stop_grace_period: 0s, \
+             deploy: {{replicas: {replicas}, update_config: {{monitor: 0s}}}}, {keys}}}\n"
+        )
+    };
+    let all = [
+        service("db", "PG_VERSION", 2, ""),
+        service("cache", "dump.rdb", 1, ""),
+        service("web", "pid", 2, ""),
+        service("site", "code", 1, keys_of_site),
+    ];
+    format!("services:\n{}", all.concat())
+}
+
+#[test]
+fn stack_deploy_keeps_databases_lets_caches_and_replicas_move_and_asks_about_code() -> anyhow::Result<()> {
+    in_lab(PAIR, |lab| {
+        let m1 = |line: &str| sh(lab, "m1", line);
+        for host in lab.hosts() {
+            import(lab, host)?;
+            sh(lab, host, "shoal image import -c 'VOLUME /d' -c 'ENV NEW=1' box.tar newer")?;
+        }
+        let deploy = |file: String| {
+            std::fs::write(lab.dir("m1")?.join("stack.yaml"), file)?;
+            m1("shoal stack deploy -c stack.yaml --prune --resolve-image never shop")
+        };
+        let reads = |task: &str, file: &str, lines: &str| {
+            eventually(&format!("{task} has {lines:?}"), SETTLE_TIMEOUT, || {
+                let found = m1(&format!("shoal exec {task} cat /d/{file}"))?;
+                ensure!(found == lines, "{found}");
+                Ok(())
+            })
+        };
+        m1("shoal node update --availability pause m1")?;
+        deploy(stack("declares", 1, ""))?;
+        deploy(stack("declares", 2, ""))?;
+        reads("shop_site.1", "code", "1\n2\n")?;
+
+        let Err(refusal) = deploy(stack("newer", 3, "")) else { anyhow::bail!("the site runs its old code") };
+        let remedy = "x-shoal-disposable: [/d]";
+        ensure!(format!("{refusal:#}").contains(remedy), "{refusal:#}");
+        deploy(stack("newer", 3, remedy))?;
+        reads("shop_site.1", "code", "3\n")?;
+        reads("shop_db.2", "PG_VERSION", "1\n2\n3\n")?;
+        reads("shop_cache.1", "dump.rdb", "1\n2\n3\n")?;
+        reads("shop_web.2", "pid", "3\n")?;
+
+        m1("shoal service create --name ci --update-monitor 0s --stop-grace-period 0s --no-resolve-image declares \
+            sh -c 'echo job >>/d/jobs; exec sleep 1d'")?;
+        eventually("it is claimed", SETTLE_TIMEOUT, || m1("shoal volume claims | grep ci.1"))?;
+        let update = "shoal service update --no-resolve-image --image newer";
+        m1(&format!(
+            "{update} ci 2>&1 | grep -e '--label-add x-shoal-keep=/d' && {update} --label-add x-shoal-keep=/d ci"
+        ))?;
+        reads("ci.1", "jobs", "job\njob\n")?;
+
+        m1("shoal node update --availability active m1 && shoal node update --availability drain w1")?;
+        has_on_disk(lab, "m1", "dump.rdb", "3\n")?;
+        has_on_disk(lab, "m1", "pid", "3\n3\n")?;
+        has_on_disk(lab, "m1", "PG_VERSION", "")?;
+        has_on_disk(lab, "w1", "dump.rdb", "1\n2\n3\n")?;
+        // Each slot's last volume is set aside, and a prune finds it.
+        eventually("the volumes are set aside", SETTLE_TIMEOUT, || {
+            sh(lab, "w1", "shoal volume ls -q | grep -c shop_web | grep -x 2")
+        })?;
+        has_on_disk(lab, "w1", "pid", "3\n3\n")?;
+        sh(lab, "w1", "shoal volume prune -f")?;
+        has_on_disk(lab, "w1", "pid", "")?;
+        has_on_disk(lab, "w1", "PG_VERSION", "1\n1\n2\n2\n3\n3\n")
     })
 }

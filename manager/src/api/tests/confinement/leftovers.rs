@@ -9,6 +9,7 @@ use shoal_common::{
     NodeId,
     data::{SlotName, VolumeInstanceId},
     service::VolumeName,
+    setting::KEEP,
     snapshot::{OrderStatus, Snapshot, replaced_name},
     task::TaskState,
     upload::{Blob, Digest, Variant},
@@ -168,10 +169,12 @@ impl History {
             _ => (format!("{DB}.1-{n}"), None),
         };
         let source = if mount.is_some() { name.clone() } else { format!("unnamed:/data{n}") };
-        let spec = service(DB, &[], |it| {
+        let mut spec = service(DB, &[], |it| {
             it.image.clone_from(&repository);
             it.mounts.extend(mount.map(|mount| pb::Mount { source: name.clone(), ..mount }));
         });
+        // Each deploy has another image.
+        (0..n).for_each(|earlier| KEEP.add(&mut spec.labels, &format!("/data{earlier}")));
         assert!(self.deploy_stack(STACK, spec).await, "a stack can always return to its own leftovers");
         let name: VolumeName = name.parse().unwrap();
         self.report(&BTreeSet::new(), &[(name.clone(), VolumeInstanceId(100 + u64::from(n)))]).await;

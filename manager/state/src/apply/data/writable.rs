@@ -1,10 +1,10 @@
 //! Records the writable mounts of tasks, and what their slots have to find again.
 
 use shoal_common::{
-    Name, NodeId, ServiceId, TaskId,
-    data::Storage,
+    Level, Name, NodeId, ServiceId, TaskId,
+    data::{SlotName, Storage},
     unnamed::UnnamedVolumes,
-    writable::{Fate, HostMounts, MountKind},
+    writable::{Fate, HostMounts, MountKind, WritableMount},
 };
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::{
     command::StackSpec,
     migration,
     reply::{Did, Reply},
-    state::{Data, Replaced, State},
+    state::{Claim, Data, LastUse, Replaced, State, Task},
 };
 
 impl State {
@@ -67,10 +67,31 @@ impl State {
                 }
                 (Fate::InSnapshots | Fate::Kept | Fate::Shared | Fate::ThrownAway, ..) => {}
             }
+            self.note_use(&of, &task, mount);
         }
         let data = self.slot_data(&task, node);
         if data != task.data {
             self.change_task(id, |task| task.data = data);
+        }
+    }
+
+    fn note_use(&mut self, of: &SlotName, task: &Task, mount: &WritableMount) {
+        let Some((holds, container)) = mount.holds.zip(task.spec.container_of(&mount.at)) else { return };
+        let is_mounted = |data: &Data| Some(data.node) == task.node && data.storage.volume() == mount.volume.as_ref();
+        let claim = self.claim_for(of, &mount.at.source()).filter(|it| it.data.as_ref().is_some_and(is_mounted));
+        let last_use = Some(LastUse { image: container.image.clone(), holds });
+        if let Some(claim) = claim.filter(|it| it.last_use != last_use).cloned() {
+            self.claims.insert(claim.id, Claim { last_use, ..claim });
+        }
+    }
+
+    /// Gives the placed tasks of a service the rule that now holds for their volumes without a name. None is replaced for this.
+    pub(crate) fn settle_unnamed(&mut self, service: ServiceId) {
+        let placed = self.tasks_of_service(service).filter(|task| !task.status.state.is_terminal());
+        let changed = |task: &Task| Some((task.id, self.slot_data(task, task.node?))).filter(|it| it.1 != task.data);
+        for (id, data) in Vec::from_iter(placed.filter_map(changed)) {
+            self.change_task(id, |task| task.data = data);
+            self.follow_mounts(id);
         }
     }
 
@@ -115,14 +136,18 @@ impl State {
         }
     }
 
-    /// No task is replaced for this. Returns whether tasks keep more from now on, or claims have ended; their
-    /// volumes stay on the hosts.
+    /// No task is replaced for this. Returns whether tasks keep more from now on, or claims have ended. They
+    /// end only below level 9, and their volumes stay on the hosts.
     fn decide_unnamed(&mut self, id: ServiceId, decision: UnnamedVolumes) -> bool {
         let discards = decision == UnnamedVolumes::Discard;
         let changes = self.services.get(&id).is_some_and(|service| service.discards_unnamed != discards);
         let Some(service) = changes.then(|| self.services.get_mut(&id)).flatten() else { return false };
         service.discards_unnamed = discards;
         let name = service.spec.name.clone();
+        if self.level >= Level::V0_5 {
+            self.settle_unnamed(id);
+            return !discards;
+        }
         let unnamed = self.claims_of_service(&name).filter(|claim| claim.is_unnamed());
         let ended = Vec::from_iter(unnamed.filter(|_| discards).map(|claim| claim.id));
         ended.iter().for_each(|claim| drop(self.claims.remove(claim)));
