@@ -42,7 +42,7 @@ pub enum SwarmSlot {
     Interchangeable,
 }
 
-/// What a host has found in a volume without a name.
+/// What a host has found in a volume or a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Holds {
     /// Nothing but Redis's `dump.rdb`.
@@ -51,6 +51,8 @@ pub enum Holds {
     Files,
     /// It may have a database: the search did not finish, or found a binary file that only has the name of one.
     Unknown,
+    /// No database but SQLite's, which two programs may open at once.
+    Sqlite,
     Database,
 }
 
@@ -66,13 +68,26 @@ impl SwarmSlot {
 }
 
 impl Holds {
-    pub const ALL: [Self; 4] = [Self::Dump, Self::Files, Self::Unknown, Self::Database];
+    pub const ALL: [Self; 5] = [Self::Dump, Self::Files, Self::Unknown, Self::Sqlite, Self::Database];
+
+    pub fn is_database(self) -> bool {
+        self == Self::Sqlite || self.needs_one_writer()
+    }
+
+    /// Whether a second program on these files would lose rows.
+    pub fn needs_one_writer(self) -> bool {
+        match self {
+            Self::Dump | Self::Database => true,
+            Self::Files | Self::Unknown | Self::Sqlite => false,
+        }
+    }
 
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Dump => "dump",
             Self::Files => "files",
             Self::Unknown => "unknown",
+            Self::Sqlite => "sqlite",
             Self::Database => "database",
         }
     }

@@ -27,7 +27,7 @@ pub struct WritableMount {
     pub source: Option<String>,
     /// Where the host has mounted the file system of a directory, unless that is its root file system.
     pub disk: Option<String>,
-    /// For a volume without a name that has got one. `None` below level 9.
+    /// `None` if the mount keeps no data, for a volume that still has no name, and below level 9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds: Option<Holds>,
 }

@@ -38,7 +38,7 @@ pub(crate) struct HealthMonitor {
     /// The pause before the next early probe. `None`: there are none.
     early_pause: Option<Duration>,
     /// See [`shoal_common::health::StartChecks::grace`].
-    grace: Duration,
+    pub(super) grace: Duration,
     why: String,
     routes: Option<RouteWait>,
 }

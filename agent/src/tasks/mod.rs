@@ -342,6 +342,8 @@ impl Tasks {
             life.health = Some(Checks { started_at_ms, watch });
         }
         let Some(watch) = life.health.as_mut().and_then(|checks| checks.watch.as_mut()) else { return };
+        // The managers lengthen it when they learn that the task has a database.
+        watch.grace = self.assignment.borrow().tasks.get(&id).map_or(watch.grace, |task| task.start_checks.grace);
         if let Some(probe) = watch.begin(now) {
             let probing = caught(health::probe(self.host.runtime().clone(), containers::id(id), probe));
             self.probes.spawn(async move {

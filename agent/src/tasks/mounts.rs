@@ -5,17 +5,19 @@
 //! its end. The end of a task is reported only afterwards, so the managers know its data before they place the next one.
 
 use shoal_common::{
-    Name, WorkloadId,
+    Name, Timestamp, WorkloadId,
     assignment::{Assignment, TaskAssignment},
     chain,
     container::Kind,
     directory::is_of_system,
-    unnamed::TaskPath,
+    service::{Backing, VolumeName},
+    unnamed::{Holds, TaskPath},
     writable::{MountKind, WritableMount},
 };
-use shoal_runtime::{ContainerState, MountSource, Runtime, Volumes, WritableMounts};
-use std::{path::Path, time::Duration};
-use tokio::time::Instant;
+use shoal_rt::clock;
+use shoal_runtime::{ContainerState, Error, MountSource, Runtime, Volumes, WritableMounts};
+use std::{path::Path, sync::Arc, time::Duration};
+use tokio::time::{Instant, timeout};
 
 use super::assigned::Assigned;
 use crate::{
@@ -29,6 +31,11 @@ use crate::{
 const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 /// A pause is at least this many times as long as the examination, which reads the times of all files.
 const PAUSE_FACTOR: u32 = 200;
+
+/// A search on a network file system may never return.
+const HUNG_AFTER: Duration = Duration::from_secs(2);
+/// For this long after a container's start, its named volumes and directories are searched again for a database.
+const CREATES_DATABASE_WITHIN: Duration = Duration::from_secs(600);
 
 /// An examination is valid as long as this stays the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,6 +59,12 @@ impl Stage {
         };
         let to_restore = task.map_or(0, |task| task.data.to_restore.len());
         Some(Self { since_ms, has_ended, keeps: task.map(keeps_unnamed), to_restore })
+    }
+
+    /// Whether the program may be about to create a database in one of these mounts.
+    pub(super) fn may_create_database(self, mounts: &[WritableMount]) -> bool {
+        clock::now().since(Timestamp(self.since_ms)) < CREATES_DATABASE_WITHIN
+            && mounts.iter().any(|mount| mount.holds == Some(Holds::Files))
     }
 }
 
@@ -107,13 +120,26 @@ pub(super) async fn describe(
 ) -> Result<Vec<WritableMount>, String> {
     let (made, known) = (runtime.writable_mounts(&containers::id(id)), runtime.known_volumes().borrow().clone());
     let sidecar = sidecar_name(assignment, id);
-    let mut mounts = Mounts::with(move |table| described(&made, sidecar, &known, table)).await?;
-    for mount in mounts.iter_mut().filter(|mount| mount.behind == MountKind::Unnamed) {
-        if let Some(volume) = &mount.volume {
-            mount.holds = Some(runtime.search_volume(volume.as_str()).await.map_err(|error| chain(&error))?);
-        }
+    let volumes = Arc::clone(&known);
+    let mut mounts = Mounts::with(move |table| described(&made, sidecar, &volumes, table)).await?;
+    for mount in &mut mounts {
+        mount.holds = search(runtime, mount, &known).await.transpose().map_err(|error| chain(&error))?;
     }
     Ok(mounts)
+}
+
+/// Only a volume without a name is searched whole, because only its fate depends on what it holds.
+async fn search(runtime: &Runtime, mount: &WritableMount, known: &Volumes) -> Option<Result<Holds, Error>> {
+    let volume = mount.volume.as_ref().map(VolumeName::as_str);
+    match mount.behind {
+        MountKind::Unnamed => Some(runtime.search_volume(volume?).await),
+        MountKind::Volume | MountKind::Device | MountKind::Directory | MountKind::Network => {
+            let is_path = |name: &str| known.get(name).and_then(|it| it.backing.as_ref()).is_some_and(Backing::is_path);
+            let place = volume.filter(|name| !is_path(name)).or(mount.source.as_deref())?;
+            Some(timeout(HUNG_AFTER, runtime.search_top(place)).await.unwrap_or(Ok(Holds::Unknown)))
+        }
+        MountKind::System | MountKind::Memory => None,
+    }
 }
 
 fn described(made: &WritableMounts, sidecar: Option<Name>, known: &Volumes, table: &Mounts) -> Vec<WritableMount> {

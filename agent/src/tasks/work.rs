@@ -7,7 +7,7 @@ use shoal_common::{
     container::{Kind, Networking},
     service::{ContainerSpec, VolumeName},
     unnamed::Holds,
-    writable::WritableMount,
+    writable::{MountKind, WritableMount},
 };
 use shoal_dns::Scope;
 use shoal_plan::Ns;
@@ -271,8 +271,12 @@ impl Tasks {
                 None => false,
             };
             let found = mounts::describe(&runtime, &assignment, id).await?;
-            let may_change = of_slot.is_some_and(|it| it.depend_on_content())
-                && found.iter().any(|mount| mount.holds.is_some_and(|it| it != Holds::Database));
+            let is_open = |mount: &WritableMount| {
+                mount.behind == MountKind::Unnamed
+                    && !matches!(mount.holds, None | Some(Holds::Sqlite | Holds::Database))
+            };
+            let may_change = stage.may_create_database(&found)
+                || (of_slot.is_some_and(|it| it.depend_on_content()) && found.iter().any(is_open));
             Ok((found, (is_unchanged || may_change).then(|| now.elapsed())))
         };
         self.begin(id, Activity::new("examining its volumes"), async move { Outcome::Examined(stage, examined.await) });

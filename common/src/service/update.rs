@@ -44,11 +44,12 @@ impl UpdatePolicy {
 
     /// See [`crate::health::StartChecks::grace`].
     pub fn grace(&self) -> Duration {
-        match self.waits_for_health {
-            true if self.timeout.is_zero() => Self::TIMEOUT,
-            true => self.timeout,
-            false => Duration::ZERO,
-        }
+        if self.waits_for_health { self.long_grace() } else { Duration::ZERO }
+    }
+
+    /// The grace of a task that is waited for, and of every database.
+    pub fn long_grace(&self) -> Duration {
+        if self.timeout.is_zero() { Self::TIMEOUT } else { self.timeout }
     }
 }
 

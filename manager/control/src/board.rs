@@ -141,8 +141,7 @@ pub(crate) struct Replaced<'a> {
 impl<'a> Replaced<'a> {
     /// A task that does not serve has nothing to lose by ending first.
     pub(crate) fn of(service: &Service, view: TaskView<'a>, state: &State) -> Self {
-        let starts_first =
-            view.serves() && crate::slot_data::starts_first(service, view.task.slot, view.task.node, state);
+        let starts_first = view.serves() && crate::slot_data::starts_first(service, view.task, state);
         Self { task: view.task, ends_first: !starts_first }
     }
 

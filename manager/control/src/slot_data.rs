@@ -7,7 +7,7 @@
 //! | [`is_claimed`], [`is_claimed_on`] | counts | | | |
 //! | [`is_tied`] | counts | counts | | |
 //! | [`may_run_twice`] | counts | | counts | |
-//! | [`starts_first`] | counts if it has no name | | | counts |
+//! | [`starts_first`] | counts if it has no name, or a database | | counts with a database | counts |
 //! | [`may_convert`] | counts | | | |
 //! | [`may_convert_any`] | counts | counts | counts | |
 
@@ -19,7 +19,7 @@ use shoal_common::{
 };
 use shoal_state::{Data, Service, State, Task};
 
-use crate::unnamed;
+use crate::{history::SlotHistory, unnamed};
 
 fn claimed<'s>(spec: &'s ServiceSpec, slot: Slot, state: &'s State) -> impl Iterator<Item = &'s Data> {
     state.data_of(SlotName { service: spec.name.clone(), slot }, spec)
@@ -47,10 +47,20 @@ pub(crate) fn may_run_twice(silent: &Task, next: &Service, state: &State) -> boo
     silent.lease.is_none() && next.spec.job.is_none() && !is_claimed(next, silent.slot, state)
 }
 
-/// Whether the slot's next task may start while its task on this node runs. The user's order decides for named volumes, but two
-/// tasks never share a volume without a name.
-pub(crate) fn starts_first(service: &Service, slot: Slot, node: Option<NodeId>, state: &State) -> bool {
-    state.starts_first(service, slot) && !node.is_some_and(|node| unnamed::is_on(node, service, slot, state))
+/// Whether the slot's next task may start while this one runs. The user's order decides for named volumes, but two tasks never
+/// share a volume without a name, or a database that needs one writer.
+pub(crate) fn starts_first(service: &Service, task: &Task, state: &State) -> bool {
+    state.starts_first(service, task.slot)
+        && !task.must_stop_first()
+        && !task.node.is_some_and(|node| unnamed::is_on(node, service, task.slot, state))
+}
+
+/// Whether the newest version brings another image to a database of the slot, which the last good one may then misread.
+pub(crate) fn may_convert_database(service: &Service, history: &SlotHistory<'_, '_>, state: &State) -> bool {
+    let images = |spec: &ServiceSpec| Vec::from_iter(spec.containers().map(|it| it.image.clone()));
+    let good = service.spec_at(state.good_version(service, history.slot()));
+    history.tasks().iter().any(|view| view.task.has_database())
+        && good.is_some_and(|good| images(good) != images(&service.spec))
 }
 
 /// Whether the newest version may change the slot's data so that the last good one cannot use it. A writable copy of sent files

@@ -64,6 +64,12 @@ impl Runtime {
         blocking("search a volume", move || Ok(volumes::search(&path))).await
     }
 
+    /// Searches only the top of a named volume, or of the directory at an absolute path.
+    pub async fn search_top(&self, place: &str) -> Result<Holds, Error> {
+        let path = self.volumes_dir().join(place);
+        blocking("search a directory", move || Ok(volumes::search_top(&path))).await
+    }
+
     /// Turns the container's own volume at this path into the volume with the first of `names` that is free.
     /// If named volumes are on another file system, that has to wait for the container's end.
     pub async fn keep_own_volume(

@@ -15,24 +15,33 @@ use std::{
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of a file tells text from binary data.
 const HEAD_BYTES: u64 = 512;
+/// How many names a search of the top reads. That takes milliseconds, however large the volume is.
+const TOP_ENTRIES: usize = 10_000;
 
 pub(crate) fn search(volume: &Path) -> Holds {
-    walk(volume, Instant::now() + TIMEOUT).unwrap_or(Holds::Unknown)
+    walk(volume, Instant::now() + TIMEOUT, usize::MAX).unwrap_or(Holds::Unknown)
+}
+
+pub(crate) fn search_top(directory: &Path) -> Holds {
+    walk(directory, Instant::now() + TIMEOUT, TOP_ENTRIES).unwrap_or(Holds::Unknown)
 }
 
 /// Databases lie near the top, so the walk is breadth-first.
-fn walk(volume: &Path, deadline: Instant) -> io::Result<Holds> {
+fn walk(volume: &Path, deadline: Instant, mut entries: usize) -> io::Result<Holds> {
     let mut pending = VecDeque::from([volume.to_owned()]);
-    let (mut has_dump, mut has_files, mut is_unsure) = (false, false, false);
-    while let Some(directory) = pending.pop_front() {
+    let (mut has_dump, mut has_files, mut has_sqlite, mut is_unsure) = (false, false, false, false);
+    'walk: while let Some(directory) = pending.pop_front() {
         for entry in unless_gone(fs::read_dir(&directory))?.into_iter().flatten() {
-            if Instant::now() >= deadline {
-                return Ok(Holds::Unknown);
+            if entries == 0 || Instant::now() >= deadline {
+                is_unsure = true;
+                break 'walk;
             }
+            entries -= 1;
             let entry = entry?;
             let Some(kind) = unless_gone(entry.file_type())? else { continue };
             match unless_gone(judge(&entry, directory == volume))? {
                 Some(Holds::Database) => return Ok(Holds::Database),
+                Some(Holds::Sqlite) => (has_sqlite, entries) = (true, entries.min(TOP_ENTRIES)),
                 Some(Holds::Dump) => has_dump = true,
                 Some(Holds::Unknown) => is_unsure = true,
                 // An empty file may be a mount point, or a lock.
@@ -44,9 +53,10 @@ fn walk(volume: &Path, deadline: Instant) -> io::Result<Holds> {
             pending.extend(kind.is_dir().then(|| entry.path()));
         }
     }
-    Ok(match (has_dump, has_files || is_unsure) {
+    Ok(match (has_dump, has_files || has_sqlite || is_unsure) {
         (true, false) => Holds::Dump,
         (true, true) => Holds::Database,
+        (false, _) if has_sqlite => Holds::Sqlite,
         (false, _) if is_unsure => Holds::Unknown,
         (false, _) => Holds::Files,
     })
@@ -70,7 +80,8 @@ fn judge(entry: &DirEntry, is_at_top: bool) -> io::Result<Holds> {
     let head = if entry.file_type()?.is_file() { head(&entry.path())? } else { Vec::new() };
     let header: &[u8] = if is_current { b"MANIFEST-" } else { database::SQLITE_HEADER };
     Ok(match (head.starts_with(header), head.contains(&0)) {
-        (true, _) => Holds::Database,
+        (true, _) if is_current => Holds::Database,
+        (true, _) => Holds::Sqlite,
         (false, true) => Holds::Unknown,
         (false, false) => Holds::Files,
     })
@@ -98,7 +109,8 @@ mod tests {
     fn a_database_is_known_by_its_mark_or_its_header() {
         for (script, holds) in [
             ("mkdir -p 17/main; echo 17 >17/main/PG_VERSION", Holds::Database),
-            ("sqlite3 app.db 'create table t(n)'", Holds::Database),
+            ("sqlite3 app.db 'create table t(n)'", Holds::Sqlite),
+            ("sqlite3 app.db 'create table t(n)'; mkdir pg; echo 17 >pg/PG_VERSION", Holds::Database),
             ("echo MANIFEST-000001 >CURRENT", Holds::Database),
             ("echo REDIS >dump.rdb; mkdir appendonlydir", Holds::Database),
             ("echo REDIS >dump.rdb; echo a >nodes.conf", Holds::Database),
@@ -108,8 +120,9 @@ mod tests {
         ] {
             let volume = tempfile::tempdir().unwrap();
             assert!(Command::new("sh").args(["-ec", script]).current_dir(&volume).status().unwrap().success());
-            assert_eq!(search(volume.path()), holds, "{script}");
-            assert_eq!(walk(volume.path(), Instant::now()).unwrap(), Holds::Unknown);
+            assert_eq!([search(volume.path()), search_top(volume.path())], [holds; 2], "{script}");
+            assert_eq!(walk(volume.path(), Instant::now(), usize::MAX).unwrap(), Holds::Unknown);
+            assert_eq!(walk(volume.path(), Instant::now() + TIMEOUT, 0).unwrap(), Holds::Unknown);
         }
     }
 }

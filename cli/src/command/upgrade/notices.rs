@@ -3,6 +3,7 @@
 //!
 //! Each rule of this release that changes something that runs adds its notices to [`of_cluster`]. The next release removes them.
 
+mod databases;
 mod jobs;
 pub(super) mod unnamed;
 
@@ -67,7 +68,11 @@ impl fmt::Display for Notice {
 pub(super) fn of_cluster(Answers { services, mounts }: &Answers) -> Vec<Notice> {
     let later = |it: Notice| Notice { change: format!("from the next 'up' on, {}", it.change), ..it };
     let defaults = changed_defaults(services, &|_, _| true).into_iter().map(later);
-    defaults.chain(jobs::notice(services)).chain(unnamed::notices(services, mounts)).collect()
+    defaults
+        .chain(jobs::notice(services))
+        .chain(databases::notice(services))
+        .chain(unnamed::notices(services, mounts))
+        .collect()
 }
 
 /// The changed defaults that take effect if `up` deploys these specs. `present` are the cluster's services.
@@ -279,6 +284,15 @@ mod tests {
         for (policy, lines) in [("", &["{condition: on-failure}"][..]), (", restart_policy: {max_attempts: 2}", &[])] {
             let keys = format!("deploy: {{mode: replicated-job{policy}}}");
             let services = vec![pb::Service { discards_unnamed: true, ..deployed(&keys, OF_0_2) }];
+            assert_advises(&of_cluster(&Answers { services, ..Answers::default() }), lines, &keys);
+        }
+    }
+
+    #[test]
+    fn a_service_that_starts_first_is_listed_if_it_writes_to_a_directory() {
+        for (mount, lines) in [("/srv/pg:/d", &["`:ro`"][..]), ("/srv/pg:/d:ro", &[])] {
+            let keys = format!("volumes: ['{mount}'], deploy: {{update_config: {{order: start-first}}}}");
+            let services = vec![deployed(&keys, OF_0_4)];
             assert_advises(&of_cluster(&Answers { services, ..Answers::default() }), lines, &keys);
         }
     }

@@ -7,7 +7,7 @@ use shoal_common::{
     Invalid,
     service::ServiceSpec,
     setting::{DISPOSABLE, KEEP},
-    unnamed::{Holds, TaskPath},
+    unnamed::TaskPath,
 };
 use shoal_state::{Claim, Service, State, table::sides};
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ fn undecided(claim: &Claim, old: Option<&Service>, new: &ServiceSpec) -> Option<
     let deployed = old.filter(|old| claim.counts_for(&old.spec)).and_then(|old| old.spec.container_of(&at));
     let mut known = deployed.map(|it| &it.image).into_iter().chain(last_use.map(|it| &it.image));
     let is_decided = known.any(|it| it == image)
-        || last_use.is_some_and(|it| matches!(it.holds, Holds::Database | Holds::Dump))
+        || last_use.is_some_and(|it| it.holds.is_database())
         || KEEP.paths(&new.labels).any(|it| it == at);
     (!is_decided).then_some(at)
 }

@@ -84,11 +84,7 @@ impl<'u> Update<'u> {
         if let Some(view) = proven.filter(|_| !has_proof) {
             draft.push(TaskChange::Prove { task: view.task.id });
         }
-        if self.policy.stays_on_data
-            && !has_proof
-            && proven.is_none()
-            && slot_data::may_convert(self.service, history.slot(), state)
-        {
+        if !has_proof && proven.is_none() && self.stays(history, state) {
             let has_run = |view: &&TaskView<'_>| {
                 is_new(view) && (view.task.has_run() || view.task.status.state == TaskState::Starting)
             };
@@ -111,7 +107,8 @@ impl<'u> Update<'u> {
         // A version that has run on the slot's data may have converted it, so that slot keeps it.
         let loses_proof = serving.is_none()
             && state.proven.get(&(self.service.id, history.slot())) == Some(&version)
-            && !slot_data::is_claimed(self.service, history.slot(), state);
+            && !slot_data::is_claimed(self.service, history.slot(), state)
+            && !history.tasks().iter().any(|view| view.task.has_database());
         let last_failure = own().next_back().filter(|view| loses_proof && self.failure(view, draft).is_some());
         last_failure.into_iter().for_each(|view| draft.push(TaskChange::Refute { task: view.task.id }));
         let policy = &self.service.spec.restart;
@@ -133,6 +130,13 @@ impl<'u> Update<'u> {
         let is_excused = self.status.follows_restart && !gives_up && failed.iter().all(|(view, _)| is_early(view));
         let failures = failed.into_iter().map(|(view, why)| (view.task.id, why)).collect();
         Trial { progress, failures, is_excused, was_broken: false, began: own().next().map(|view| view.task.created) }
+    }
+
+    /// Whether the slot keeps the new version once that has started, because it may have converted the slot's data.
+    fn stays(&self, history: &SlotHistory<'_, '_>, state: &State) -> bool {
+        let goes_back = self.status.state.is_rollback() || self.policy.failure_action == FailureAction::Rollback;
+        (self.policy.stays_on_data && slot_data::may_convert(self.service, history.slot(), state))
+            || (!goes_back && slot_data::may_convert_database(self.service, history, state))
     }
 
     /// Why a task of the new version counts against it: it has failed, however late, or has not run in time.

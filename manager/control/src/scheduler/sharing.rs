@@ -1,9 +1,8 @@
 //! Warns of specs whose tasks will write into one directory.
 
 use shoal_common::{
-    directory::DataKind,
     node::Availability,
-    service::{ContainerSpec, Mode, Mount, ServiceSpec, UpdateOrder},
+    service::{ContainerSpec, Mode, ServiceSpec},
 };
 use shoal_state::{Node, State};
 
@@ -12,19 +11,6 @@ use super::{filter, together};
 /// The warnings for a spec. `others` are the other services that exist, or are deployed with this one.
 pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item = &'a ServiceSpec>) -> Vec<String> {
     let (name, mut warnings) = (&spec.name, Vec::new());
-    for mount in spec.mounts().filter(|mount| !mount.read_only) {
-        let Some(storage) = storage(state, mount) else { continue };
-        for (change, option, policy) in
-            [("an update", "update", spec.update), ("a rollback", "rollback", spec.rollback)]
-        {
-            if policy.order == UpdateOrder::StartFirst {
-                warnings.push(format!(
-                    "during {change} of {name}, the old task and the new one both write to {storage}; {option}-order \
-                     stop-first prevents that"
-                ));
-            }
-        }
-    }
     if !spec.keeps_data() {
         return warnings;
     }
@@ -67,12 +53,4 @@ pub(super) fn hosts(state: &State, spec: &ServiceSpec) -> usize {
         !node.left && node.availability == Availability::Active && filter::unmet(node, &spec.placement).is_none()
     };
     state.nodes.values().filter(counts).count()
-}
-
-/// The volume or directory of a mount, unless hosts have found that it holds no data.
-fn storage(state: &State, mount: &Mount) -> Option<String> {
-    let mut kinds = state.paths.keys().filter_map(|node| state.host_path(*node, mount)).peekable();
-    let may_hold_data = kinds.peek().is_none() || kinds.any(|path| path.kind != DataKind::None);
-    let directory = mount.directory().filter(|_| may_hold_data).map(|path| format!("directory {path}"));
-    mount.kept_source().map(|source| format!("volume {source}")).or(directory)
 }

@@ -1,5 +1,6 @@
 //! What follows from the mounts that hosts report: volumes without a name, and disks.
 
+mod databases;
 mod swarm;
 
 use shoal_common::{

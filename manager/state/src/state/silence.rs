@@ -118,12 +118,15 @@ impl State {
         if let Some(task) = self.replaced_task(service, slot) {
             return Some(task);
         }
-        if self.stopping.is_empty() || self.starts_first(service, slot) {
+        if self.stopping.is_empty() {
             return None;
         }
+        let starts_first = self.starts_first(service, slot);
         let name = SlotName { service: service.spec.name.clone(), slot };
         let mut stopping = self.stopping.range((name.clone(), TaskId(0))..=(name, TaskId(u64::MAX)));
-        stopping.find_map(|(_, task)| self.tasks.get(task).map(AsRef::as_ref))
+        stopping.find_map(|(_, task)| {
+            self.tasks.get(task).map(AsRef::as_ref).filter(|it| !starts_first || it.must_stop_first())
+        })
     }
 
     /// Whether more than half of the hosts are silent. The network or the managers are then the likelier cause.

@@ -31,9 +31,22 @@ impl Task {
     pub(crate) fn mounts_after(&self, reported: &[WritableMount]) -> Vec<WritableMount> {
         let mut mounts = Vec::from_iter(self.mounts.iter().filter(|mount| mount.source.is_some()).cloned());
         let others = Vec::from_iter(reported.iter().filter(|new| mounts.iter().all(|kept| kept.at != new.at)).cloned());
+        for kept in &mut mounts {
+            kept.holds = reported.iter().find(|new| new.at == kept.at).map_or(kept.holds, |new| new.holds);
+        }
         mounts.extend(others);
         mounts.sort_by(|a, b| a.at.cmp(&b.at));
         mounts
+    }
+
+    /// Whether its host has found a database in its data. Hosts cannot say so below level 9.
+    pub fn has_database(&self) -> bool {
+        self.mounts.iter().any(|mount| mount.holds.is_some_and(Holds::is_database))
+    }
+
+    /// Whether it has a database that its successor must not open while it runs.
+    pub fn must_stop_first(&self) -> bool {
+        self.mounts.iter().any(|mount| mount.holds.is_some_and(Holds::needs_one_writer))
     }
 
     /// What becomes of the data in one of the task's mounts.

@@ -2,7 +2,7 @@
 //! mounts that directory.
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Lab, Storage, built, eventually, in_lab};
+use shoal_tests::{Lab, Shape, Storage, built, eventually, in_lab};
 use std::{fs, path::Path};
 
 use super::{SETTLE_TIMEOUT, SHAPE, destroy, sh};
@@ -21,6 +21,20 @@ rows.execute(sys.argv[2])
 db.commit()
 print(rows.fetchone()[0])";
 
+/// Also writes the client.
+fn upload_image(lab: &Lab, program: &Path) -> anyhow::Result<()> {
+    let home = lab.dir("m1")?;
+    let (root, run) = (home.join("buildah"), home.join("buildah-run"));
+    fs::write(
+        home.join("storage.conf"),
+        format!("[storage]\ndriver = 'vfs'\ngraphroot = {root:?}\nrunroot = {run:?}\n"),
+    )?;
+    fs::write(home.join("client.py"), CLIENT)?;
+    let images = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/tutorial-images.sh");
+    let builder = "SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$PWD/storage.conf";
+    sh(lab, "m1", &format!("export {builder}; {images} && '{}' image upload postgres:17", program.display())).map(drop)
+}
+
 struct Shop<'a> {
     lab: &'a Lab,
     databases: &'a [(&'a str, u16, &'a str)],
@@ -31,22 +45,14 @@ impl<'a> Shop<'a> {
     /// Deploys on w1 with the lab's own program, and writes the rows.
     fn open(lab: &'a Lab, databases: &'a [(&'a str, u16, &'a str)], program: &Path) -> anyhow::Result<Self> {
         let (shop, home) = (Self { lab, databases, storage: Storage::new(lab, false)? }, lab.dir("m1")?);
-        let (root, run) = (home.join("buildah"), home.join("buildah-run"));
-        fs::write(
-            home.join("storage.conf"),
-            format!("[storage]\ndriver = 'vfs'\ngraphroot = {root:?}\nrunroot = {run:?}\n"),
-        )?;
-        fs::write(home.join("client.py"), CLIENT)?;
         fs::write(home.join("keys"), Storage::VARIABLES)?;
-        let images = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/tutorial-images.sh");
-        let builder = "SHOAL_BUILDER=buildah BUILDAH_ISOLATION=chroot CONTAINERS_STORAGE_CONF=$PWD/storage.conf";
         let shoal = program.display();
         let set = |availability: &str| {
             let line =
                 format!("for it in m1 w2; do '{shoal}' node update --availability {availability} $it || exit; done");
             sh(lab, "m1", &line)
         };
-        sh(lab, "m1", &format!("export {builder}; {images} && '{shoal}' image upload postgres:17"))?;
+        upload_image(lab, program)?;
         set("pause")?;
         shop.up(program, 1, "")?;
         shop.ask("create table book as select generate_series(1, 1000); select count(*) from book")?;
@@ -117,6 +123,53 @@ impl<'a> Shop<'a> {
 #[test]
 fn a_database_keeps_its_rows_with_no_volume_with_one_too_high_and_with_a_relative_path() -> anyhow::Result<()> {
     in_lab(SHAPE, |lab| Shop::open(lab, &DATABASES, &built()?)?.outlives_a_release_a_reboot_and_its_host())
+}
+
+/// `importer` takes longer for its first start than its health check allows.
+const STACK: &str = "
+x-usual: &usual
+  image: postgres:17
+  environment: [POSTGRES_PASSWORD=p, R=$R]
+  deploy: {update_config: {monitor: 2s, order: start-first}}
+services:
+  bare: {<<: *usual, ports: ['5001:5432']}
+  named: {<<: *usual, ports: ['5002:5432'], volumes: ['rows:/var/lib/postgresql/data']}
+  importer:
+    image: postgres:17
+    command: [sh, -c, 'cd $$PGDATA; test -e PG_VERSION || { echo 15 >PG_VERSION; busybox sleep 9; echo all >rows; }; : >/tmp/ok; busybox sleep 1d']
+    healthcheck: {test: [CMD, test, -e, /tmp/ok], interval: 2s, retries: 2}
+    volumes: ['imported:/var/lib/postgresql/data']
+volumes: {rows: , imported: }
+";
+
+#[test]
+fn stack_deploy_loses_no_acknowledged_row_and_cuts_off_no_import() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        let sh = |line: &str| sh(lab, "m1", line);
+        let ask = |port: u16, query: &str| {
+            eventually(query, SETTLE_TIMEOUT, || sh(&format!("/usr/bin/python3 client.py {port} '{query}'")))
+        };
+        upload_image(lab, &built()?)?;
+        fs::write(lab.dir("m1")?.join("stack.yaml"), STACK)?;
+        sh("R=1 shoal stack deploy -c stack.yaml shop")?;
+        ensure!(sh("shoal exec shop_importer.1 cat /var/lib/postgresql/data/rows")? == "all\n");
+        for port in [5001, 5002] {
+            ask(port, "create table book(n int); select 1")?;
+        }
+        sh("for port in 5001 5002; do
+                until test -e done; do /usr/bin/python3 client.py $port 'insert into book values (1) returning n' 2>/dev/null; done >$port &
+            done
+            until test -s 5001 -a -s 5002; do sleep 0.1; done
+            R=2 shoal stack deploy -c stack.yaml shop; status=$?; touch done; wait; exit $status")?;
+        // A second writer shows only when the database reads its files again.
+        sh("shoal service update --force --update-order stop-first shop_named")?;
+        for port in [5001, 5002] {
+            let acknowledged = fs::read_to_string(lab.dir("m1")?.join(port.to_string()))?.lines().count();
+            let stored: usize = ask(port, "select count(*) from book")?.trim().parse()?;
+            ensure!(stored >= acknowledged, "port {port} has {stored} of {acknowledged} rows");
+        }
+        Ok(())
+    })
 }
 
 #[test]

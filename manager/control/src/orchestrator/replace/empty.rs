@@ -127,8 +127,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             .tasks()
             .iter()
             .find(|view| ends_soon(view) || (view.silent && self.awaits_end(view.task).is_none()));
-        let may_overlap =
-            starts_first(self.service, history.slot(), last.task.node, self.state) && self.service.spec.job.is_none();
+        let may_overlap = starts_first(self.service, last.task, self.state) && self.service.spec.job.is_none();
         if let Some(stopping) = stopping.filter(|_| !may_overlap) {
             self.draft.explain(stopping.task.id, false, || "the next task starts when this one has ended".to_owned());
             return Some(Standing::Moving);

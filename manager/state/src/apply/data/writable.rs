@@ -73,6 +73,15 @@ impl State {
         if data != task.data {
             self.change_task(id, |task| task.data = data);
         }
+        // A health check must not cut off an import or a recovery, because the next task would serve half of the rows.
+        let server = self.services.get(&task.service).filter(|it| it.spec.job.is_none());
+        if let Some(grace) = server.map(|it| it.spec.update.long_grace())
+            && task.has_database()
+            && task.started.is_none()
+            && task.start_checks.grace.is_zero()
+        {
+            self.change_task(id, |task| task.start_checks.grace = grace);
+        }
     }
 
     fn note_use(&mut self, of: &SlotName, task: &Task, mount: &WritableMount) {
