@@ -23,6 +23,8 @@ pub const USER: &str = "shoal.user";
 
 /// The stack of a service, of its containers and of its volumes, as in Docker.
 pub const STACK: &str = "com.docker.stack.namespace";
+/// On a service: its image as its stack file names it. Only the clients that read such a file set it.
+pub const STACK_IMAGE: &str = "com.docker.stack.image";
 /// On a volume that its user has not named, and that no slot can claim.
 pub const ANONYMOUS: &str = "shoal.volume.anonymous";
 /// On a volume that had no name: its path in the container.

@@ -37,6 +37,10 @@ pub const LAST_TASKS: List = List("shoal.stopped.tasks");
 pub const KEEP: Paths = Paths("x-shoal-keep");
 /// On a service: the paths whose volumes without a name end with each task. The managers turn them into mounts.
 pub const DISPOSABLE: Paths = Paths("x-shoal-disposable");
+/// On a service: the volumes and directories that a change may take from its slots.
+pub const GIVES_UP: Paths = Paths("x-shoal-gives-up");
+/// On a service: the volumes and directories to which it may write beside another one. Docker's clients have no `bind-data`.
+pub const SHARES: Paths = Paths("x-shoal-shares");
 
 /// On a service of `shoal up`. The client of release 0.4 chooses the service's defaults by its value.
 pub const DEFAULTS: Text = Text("shoal.defaults");
@@ -145,7 +149,7 @@ impl List {
     }
 }
 
-/// A setting that users write themselves, with paths that are separated by commas.
+/// A setting that users write themselves, with paths or names that are separated by commas.
 #[derive(Debug, Clone, Copy)]
 pub struct Paths(&'static str);
 

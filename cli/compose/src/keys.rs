@@ -281,6 +281,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.x-shoal-allow-to", List, Done),
     key("services.*.x-shoal-disposable", List, Done),
     key("services.*.x-shoal-docker-api", Text, Done),
+    key("services.*.x-shoal-gives-up", List, Done),
     key("services.*.x-shoal-keep", List, Done),
     key("services.*.x-shoal-resolve-early", Text, Done),
     key("services.*.x-shoal-routes", Fields, Done),

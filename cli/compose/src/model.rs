@@ -89,6 +89,7 @@ keys! {
         pub routes: Vec<Spanned<String>> as "x-shoal-routes",
         pub disposable: Vec<Spanned<String>> as "x-shoal-disposable",
         pub keep: Vec<Spanned<String>> as "x-shoal-keep",
+        pub gives_up: Vec<Spanned<String>> as "x-shoal-gives-up",
         pub resolve_early: bool as "x-shoal-resolve-early",
         pub snapshots: Snapshots as "x-shoal-snapshots",
 

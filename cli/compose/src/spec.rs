@@ -10,7 +10,7 @@ use shoal_common::{
         self, Amount, FixedAddresses, HOST_NETWORK, NetworkAttachment, Placement, Resources, ServiceSpec, UpdateOrder,
         UpdatePolicy, generic::Need,
     },
-    setting::KEEP,
+    setting::{GIVES_UP, KEEP},
 };
 use std::str::FromStr;
 
@@ -58,6 +58,7 @@ impl Stack {
             }
             KEEP.add(&mut spec.labels, path);
         }
+        service.gives_up.iter().for_each(|name| GIVES_UP.add(&mut spec.labels, name));
         let Snapshots { every, keep, before, recover_after } = service.snapshots.clone();
         spec.snapshots.set(service::SnapshotPolicy { every, keep, before, recover_after });
         if let Some(schedule) = &deploy.schedule {

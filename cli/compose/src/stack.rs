@@ -12,7 +12,7 @@ use crate::{
 /// Every object of a stack has this label. Its value is the stack's name.
 pub const NAMESPACE_LABEL: &str = shoal_common::label::STACK;
 /// This label of a service has the image as the file names it.
-pub const IMAGE_LABEL: &str = "com.docker.stack.image";
+pub const IMAGE_LABEL: &str = shoal_common::label::STACK_IMAGE;
 /// Networks that every host has. Containers have no aliases there.
 const PREDEFINED: [&str; 3] = ["host", "none", "bridge"];
 

@@ -147,6 +147,7 @@ services:
     x-shoal-disposable: [/app/cache]
     x-shoal-keep: [/app/jobs]
     x-shoal-resolve-early: true
+    x-shoal-gives-up: [old]
     x-shoal-routes: ["shop.example.com/api:8000"]
     x-shoal-snapshots: {every: 1h, keep: 7d, before: sync, recover-after: 10m}
   db:

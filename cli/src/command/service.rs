@@ -209,7 +209,9 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
         }
         Ok(())
     };
-    let (name, r) = change(client, &u.service, false, alter).await?;
+    let intent = pb::UpdateServiceRequest { unmounted: u.mount_rm.clone(), ..Default::default() };
+    let (name, r) = services::change_as::<Failure>(client, &u.service, &intent, alter).await?;
+    out::warnings(&r.warnings);
     if !(u.publish_add.is_empty() && u.network_add.is_empty()) {
         clear_ports::warn(client, vec![name.clone()]).await;
     }

@@ -32,6 +32,16 @@ pub async fn change<E: From<Status>>(
     rollback: bool,
     alter: impl Fn(&mut pb::ServiceSpec, &pb::Service) -> Result<(), E>,
 ) -> Result<(String, pb::UpdateServiceReply), E> {
+    change_as(client, service, &pb::UpdateServiceRequest { rollback, ..Default::default() }, alter).await
+}
+
+/// Like [`change`]. The request gets those fields from `intent` that say what the change means.
+pub async fn change_as<E: From<Status>>(
+    client: &Client,
+    service: &str,
+    intent: &pb::UpdateServiceRequest,
+    alter: impl Fn(&mut pb::ServiceSpec, &pb::Service) -> Result<(), E>,
+) -> Result<(String, pb::UpdateServiceReply), E> {
     let mut attempt = 1;
     loop {
         let found = one(client, service).await?;
@@ -43,8 +53,8 @@ pub async fn change<E: From<Status>>(
             version: found.version,
             spec: Some(spec),
             request_id: request_id(),
-            rollback,
             revision: shoal_proto::SPEC_REVISION,
+            ..intent.clone()
         };
         match client.control().update_service(request).await {
             Ok(reply) => return Ok((name, reply.into_inner())),

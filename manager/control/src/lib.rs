@@ -47,7 +47,7 @@ use shoal_state::{Command, Node, Service, State};
 use std::collections::BTreeMap;
 
 pub use consequences::{
-    Consequences,
+    Consequences, Intent, Rollback,
     images::refusals as image_refusals,
     networks::{of_network as network_warnings, of_silent_hosts as silent_hosts_warning},
 };

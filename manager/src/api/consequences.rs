@@ -1,11 +1,14 @@
 //! Tries a change on a copy of the state, to refuse it or to warn of what it does to data, certificates and privacy.
 
-use shoal_common::{Invalid, Name, service::VolumeName};
-use shoal_control::Consequences;
+use shoal_common::{
+    Invalid, Name, label,
+    service::{MountSource, ServiceSpec, VolumeName},
+};
+use shoal_control::{Consequences, Intent};
 use shoal_diagnosis::exposure;
 use shoal_rt::clock;
 use shoal_state::{Command, StackSpec, State};
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use super::{
     caller::{Caller, CallerState},
@@ -19,39 +22,38 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The warnings for a command, or why it is refused.
 pub(super) fn check(state: &CallerState, caller: Caller, command: &Command) -> Result<Vec<String>, Refusal> {
-    check_omitting(state, caller, command, &BTreeSet::new())
+    check_with(state, caller, command, &Intent::default())
 }
 
-/// The same for a deploy that leaves out these services of its file.
-pub(super) fn check_omitting(
+/// The same for a request that says more than its command.
+pub(super) fn check_with(
     state: &CallerState,
     caller: Caller,
     command: &Command,
-    omitted: &BTreeSet<String>,
+    intent: &Intent,
 ) -> Result<Vec<String>, Refusal> {
-    let Consequences { mut refusals, warnings } = of(state, caller, command, omitted);
+    let Consequences { mut refusals, warnings } = of(state, caller, command, intent);
     match refusals.is_empty() {
         true => Ok(warnings),
         false => Err(refusals.swap_remove(0).into()),
     }
 }
 
-/// For a rollback, which is never refused for its consequences: the user may have no other way back.
-pub(super) fn warnings(state: &CallerState, caller: Caller, command: &Command) -> Vec<String> {
-    let Consequences { refusals, warnings } = of(state, caller, command, &BTreeSet::new());
-    refusals.into_iter().map(|it| it.reason).chain(warnings).collect()
-}
-
 /// A command that is rejected has none. It gets its answer, and its record in the audit, from the log.
-fn of(state: &CallerState, caller: Caller, command: &Command, omitted: &BTreeSet<String>) -> Consequences {
+fn of(state: &CallerState, caller: Caller, command: &Command, intent: &Intent) -> Consequences {
     let Ok((after, _)) = try_for(state, caller, command.clone(), clock::now()) else { return Consequences::default() };
-    let mut found = Consequences::omitting(state.whole(), &after, omitted);
+    let mut found = Consequences::with(state.whole(), &after, intent);
     found.warnings.extend(guards::warnings(state.whole(), &after, state.rights(), command));
     found.warnings.extend(exposures(state, caller, &after, command));
-    if !matches!(command, Command::RollBackStack { .. } | Command::UpdateService { rollback: true, .. }) {
+    if intent.rollback.is_none() {
         found.refusals.extend(shoal_control::image_refusals(state.whole(), &after));
     }
-    found.refusals.extend(certificates::refusals(state, caller, &after));
+    for refusal in certificates::refusals(state, caller, &after) {
+        match intent.rollback {
+            Some(_) => found.warnings.push(refusal.reason),
+            None => found.refusals.push(refusal),
+        }
+    }
     state.redact(found.refusals.iter_mut().map(|it| &mut it.reason).chain(&mut found.warnings));
     found
 }
@@ -71,6 +73,18 @@ fn exposures(state: &CallerState, caller: Caller, after: &State, command: &Comma
         }
         _ => Vec::new(),
     }
+}
+
+/// The external volumes that a service of a stack file begins to mount. Clients give the label of the stack to all others.
+pub(super) fn new_external_volumes(state: &State, spec: &ServiceSpec) -> Vec<String> {
+    let is_of_file = spec.labels.contains_key(label::STACK_IMAGE) && spec.one_off_of().is_none();
+    let had = || state.services.named(spec.name.as_str()).into_iter().flat_map(|it| it.spec.mounts());
+    let external = spec
+        .mounts()
+        .filter(|it| is_of_file && it.volume.backing.is_none() && !it.volume.labels.contains_key(label::STACK));
+    let new = external.filter(|mount| had().all(|had| had.source != mount.source));
+    new.filter_map(|it| if let MountSource::Volume(name) = &it.source { Some(name.to_string()) } else { None })
+        .collect()
 }
 
 /// Refuses a deploy that needs a volume which no host has. A volume that a slot has claimed counts: that slot waits.

@@ -1,9 +1,13 @@
 //! Creates, lists, updates, rebalances and removes services.
 
-use shoal_common::{Invalid, LogIndex, NodeId, docker_socket::DockerSocket, label, service::ServiceSpec, user::Right};
-use shoal_control::{check_spare_capacity, sharing, uneven::steps};
+use shoal_common::{
+    Invalid, LogIndex, NodeId, docker_socket::DockerSocket, label, service::ServiceSpec, setting, user::Right,
+};
+use shoal_control::{Intent, Rollback, check_spare_capacity, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
+use shoal_rt::clock;
 use shoal_state::{Command, Rejection, Reply, Service, State};
+use std::time::Duration;
 
 use super::{
     caller::{Caller, CallerState},
@@ -14,6 +18,10 @@ use crate::{Manager, refusal::Refusal, schedule};
 
 /// How often an update without a version is tried while others change the service.
 const ANY_VERSION_TRIES: u32 = 5;
+/// The first revision whose clients say that a rollback is automatic, and name all services of a one-off's file.
+pub(super) const NAMES_INTENT: u32 = 5;
+/// How long after the last step of an update the `up` of 0.4 may still take it back.
+const GOES_BACK_WITHIN: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn create(
     manager: &Manager,
@@ -38,6 +46,14 @@ pub(super) async fn create(
         }
         Ok((command, warnings))
     };
+    // Docker's clients deploy a stack file service by service.
+    if asked.spec.as_ref().is_some_and(|it| it.labels.contains_key(label::STACK_IMAGE)) {
+        let state = caller.read(manager).await?;
+        if let (command @ Command::CreateService { spec }, _) = &make(&state)? {
+            consequences::need_volumes(manager, caller, command, &consequences::new_external_volumes(&state, spec))
+                .await?;
+        }
+    }
     let (Reply::Service(id, version), warnings) =
         write_on(manager, caller, request, Some(caller.read_here(manager)), 1, make).await?
     else {
@@ -69,10 +85,7 @@ pub(super) async fn update(
         }
         let mut warnings = warnings(state, &spec, Some(&service.spec));
         let command = Command::UpdateService { service: service.id, version, spec, rollback };
-        warnings.extend(match rollback {
-            true => consequences::warnings(state, caller, &command),
-            false => consequences::check(state, caller, &command)?,
-        });
+        warnings.extend(consequences::check_with(state, caller, &command, &intent(&asked, service))?);
         Ok((command, warnings))
     };
     let tries = if asked.version == 0 { ANY_VERSION_TRIES } else { 1 };
@@ -82,6 +95,16 @@ pub(super) async fn update(
         return Err(reused(request));
     };
     Ok(pb::UpdateServiceReply { id: id.0, version: version.0, warnings })
+}
+
+fn intent(asked: &pb::UpdateServiceRequest, service: &Service) -> Intent {
+    let may_be_of_up = || {
+        let last_step = service.update.as_ref().map_or(service.updated, |it| it.since.max(service.updated));
+        setting::is_of_up(&service.spec.labels) && clock::now().since(last_step) < GOES_BACK_WITHIN
+    };
+    let is_automatic = asked.is_automatic || (asked.revision < NAMES_INTENT && may_be_of_up());
+    let rollback = asked.rollback.then_some(if is_automatic { Rollback::Automatic } else { Rollback::Manual });
+    Intent { unmounted: asked.unmounted.iter().cloned().collect(), rollback, ..Intent::default() }
 }
 
 /// Refuses a rollback to a failed version. Clients of earlier releases go back to the last version without knowing that

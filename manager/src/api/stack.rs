@@ -9,6 +9,7 @@ use shoal_common::{
     unnamed::UnnamedVolumes,
     user::Right,
 };
+use shoal_control::{Intent, Rollback};
 use shoal_proto::{
     Call,
     convert::{network_spec, sent, service_spec},
@@ -41,8 +42,7 @@ pub(super) async fn deploy(
     let (name, prune, dry_run, expected) = (asked.name.parse()?, asked.prune, asked.dry_run, asked.expected.clone());
     let unnamed = asked.unnamed_volumes();
     let commit = commit(&asked.commit)?;
-    let needed = asked.needed_volumes.clone();
-    let omitted = std::mem::take(&mut asked.omitted_services).into_iter().collect();
+    let (mut needed, intent) = (asked.needed_volumes.clone(), intent(&asked)?);
     for it in &mut asked.services {
         let present = state.find_service(&it.name);
         let present = || present.map(|service| service.spec.clone().into());
@@ -53,6 +53,7 @@ pub(super) async fn deploy(
     let spec = Box::new(spec(&state, asked, manager.node)?);
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
+    needed.extend(own().flat_map(|spec| consequences::new_external_volumes(&state, spec)));
     let shared = own().flat_map(|service| shoal_control::sharing(&state, service, own()));
     let of_policies = shoal_diagnosis::policy::warnings::of_stack(state.whole(), state.rights(), &spec);
     let of_names = shoal_diagnosis::names::of_stack(state.whole(), state.rights(), &name, &spec);
@@ -67,7 +68,7 @@ pub(super) async fn deploy(
         .collect();
     let command = Command::DeployStack { name, spec, prune, unnamed, commit };
     consequences::need_volumes(manager, caller, &command, &needed).await?;
-    warnings.extend(consequences::check_omitting(&state, caller, &command, &omitted)?);
+    warnings.extend(consequences::check_with(&state, caller, &command, &intent)?);
     if dry_run || !expected.is_empty() {
         let planned = plan(&state, caller, command.clone(), clock::now())?;
         if dry_run {
@@ -80,6 +81,18 @@ pub(super) async fn deploy(
     }
     let reply = changes(write(manager, caller, request, command).await?).ok_or_else(|| reused(request))?;
     Ok(pb::StackReply { warnings, ..reply })
+}
+
+fn intent(asked: &pb::DeployStackRequest) -> Result<Intent, Invalid> {
+    // For a one-off command, the client of 0.4 does not name all services of its file.
+    let names_all = !asked.is_for_one_off || asked.revision >= service::NAMES_INTENT;
+    let part = match asked.is_partial && !asked.prune && names_all {
+        true => Some((asked.name.parse()?, asked.services.iter().flat_map(|it| it.name.parse()).collect())),
+        false => None,
+    };
+    let [omitted, unwritten_copies] =
+        [&asked.omitted_services, &asked.unwritten_copies].map(|it| it.iter().cloned().collect());
+    Ok(Intent { omitted, part, unwritten_copies, ..Intent::default() })
 }
 
 fn commit(text: &str) -> Result<Option<String>, Invalid> {
@@ -115,7 +128,8 @@ pub(super) async fn roll_back(
             until: until.to_string(),
         }));
     }
-    let warnings = consequences::warnings(&state, caller, &command);
+    let intent = Intent { rollback: Some(Rollback::Manual), ..Intent::default() };
+    let warnings = consequences::check_with(&state, caller, &command, &intent)?;
     let reply = write(manager, caller, request, command).await?;
     Ok(pb::StackReply { dependencies, warnings, ..changes(reply).ok_or_else(|| reused(request))? })
 }

@@ -53,6 +53,7 @@ mod remote;
 mod rootless;
 mod routes;
 mod scripts;
+mod second_writers;
 mod servers;
 mod shapes;
 mod shutdown;

@@ -283,7 +283,7 @@ fn new_services_that_fail_get_no_visitor_and_an_image_that_is_imported_again_is_
         serves("one")?;
 
         lab.import_with("page", &["ENV RELEASE=two"])?;
-        shop.sh("shoal up --resolve-image never --prune")?.success()?;
+        shop.sh("shoal up --resolve-image never -f compose.yaml --prune")?.success()?;
         serves("two")?;
         shop.sh("sed -i s/=errors/=three/ renamed.yaml")?.success()?;
         let (said, seen) = shop.visited(&["/", "/api"], up)?;

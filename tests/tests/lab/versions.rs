@@ -46,7 +46,7 @@ fn a_rollback_finds_its_secret_and_its_volume(lab: &Lab) -> anyhow::Result<()> {
     let flags = "--name db --constraint node.hostname==m1 --secret old --mount src=data,dst=/d";
     notes(lab, &format!("{CREATE} {flags} {IMAGE} idle"))?;
     lab.shoal("m1", ["exec", "db", "sh", "-c", "echo precious >/d/file"])?.success()?;
-    let change = "--secret-rm old --secret-add new --mount-add src=dta,dst=/d db";
+    let change = "--secret-rm old --secret-add new --mount-rm /d --mount-add src=dta,dst=/d db";
 
     fail_update(lab, change)?;
     has(&shoal(lab, "secret rm old")?.failure(4)?, &["db"])?;
@@ -58,6 +58,8 @@ fn a_rollback_finds_its_secret_and_its_volume(lab: &Lab) -> anyhow::Result<()> {
     eventually("only a rollback needs the volume", SETTLE_TIMEOUT, || {
         has(&shoal(lab, "volume rm data")?.failure(4)?, &["'shoal volume abandon db.1 data'"])
     })?;
+    has(&shoal(lab, "service rollback db")?.failure(2)?, &["service update --label-add x-shoal-gives-up=dta db"])?;
+    notes(lab, "service update --label-add x-shoal-gives-up=dta db")?;
     notes(lab, "service rollback db")?;
     let found = shoal(lab, "exec db cat /d/file /run/secrets/old")?.success()?;
     ensure!(found == "precious\nold", "{found}");

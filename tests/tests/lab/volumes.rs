@@ -184,7 +184,9 @@ fn after_the_restore_of_a_backup_from_before_a_move_the_task_waits_and_names_the
         ensure!(
             eventually("db runs", SETTLE_TIMEOUT, || exec(lab, &running(lab, "db")?.1, "cat /d/file"))? == "precious"
         );
-        let mistyped = on("m1", "service update --detach --mount-add src=dta,dst=/d db")?;
+        let refused = on("m1", "service update --detach --mount-add src=dta,dst=/d db")?.failure(2)?;
+        ensure!(refused.contains("its data in volume data on m1"), "{refused}");
+        let mistyped = on("m1", "service update --detach --mount-rm /d --mount-add src=dta,dst=/d db")?;
         ensure!(
             mistyped.stderr.contains("stays in volume data on m1, and 'volume prune --all' would delete it"),
             "{mistyped}"

@@ -64,7 +64,8 @@ fn each_project_becomes_the_recorded_specs() {
     for path in paths {
         let (name, case) = (path.file_stem().unwrap().display(), fs::read_to_string(&path).unwrap());
         let index = usize::from(!case.contains("stack_deploy"));
-        for (file, content) in case.split("\n--- ").skip(1).map(|part| part.split_once('\n').unwrap()) {
+        let files = case.split("\n--- ").skip(1).map(|part| part.split_once('\n').unwrap());
+        for (file, content) in files.filter(|(file, _)| *file != ".env") {
             for (service, fields) in specs(content, dialects[index].clone()) {
                 text += &section(&format!("{name}, {file}, {service}"), &fields, &bare[index]);
             }

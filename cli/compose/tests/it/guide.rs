@@ -11,7 +11,7 @@ const OF_A_SERVICE: &str = "services.*.";
 const EXTENSION: &str = "x-shoal-";
 
 /// What follows `x-shoal-` in each of Shoal's own keys, and what the key does.
-const EXTENSIONS: [(&str, &str); 23] = [
+const EXTENSIONS: [(&str, &str); 24] = [
     ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
     ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
     ("data", "[what the path holds](../data.md): `local`, `shared` or `none`"),
@@ -19,6 +19,10 @@ const EXTENSIONS: [(&str, &str); 23] = [
     ("docker-api", "[what a mount of Docker's socket gives the container](../docker-api.md#from-a-container)"),
     ("exec", "whether programs on the tmpfs may be executed"),
     ("gid", "the group of the tmpfs"),
+    (
+        "gives-up",
+        "[the volumes and directories that a deploy may take from the service](../data.md#change-the-data-of-a-service)",
+    ),
     ("keep", "[the paths whose files stay as they are under a new image](../data.md#a-new-image)"),
     ("on-change", "[the signal that announces new content, in place of a new task](../stacks.md#secrets-and-configs)"),
     ("policy", "[the mode of the network's policy](../policy.md)"),

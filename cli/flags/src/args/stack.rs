@@ -196,7 +196,7 @@ fn cpus(text: &str) -> Result<Limit, String> {
 /// The flags that find a Compose project.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Project {
-    /// Compose file; repeatable (default: COMPOSE_FILE, or the nearest compose.yaml and its override)
+    /// Compose file; repeatable (default: COMPOSE_FILE, those of the last release, or the nearest compose.yaml and its override)
     #[arg(short, long, value_name = "FILE")]
     pub file: Vec<PathBuf>,
     /// The stack's name (default: COMPOSE_PROJECT_NAME, the key 'name' of the file, or the name of its directory)

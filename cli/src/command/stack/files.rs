@@ -15,6 +15,7 @@ use std::{
     env, fs,
     io::{self, stdin},
     path::{Path, PathBuf},
+    sync::LazyLock,
 };
 
 use super::request::{Content, Draft, deployment, draft};
@@ -211,9 +212,15 @@ pub(super) fn variables(env_files: &[PathBuf]) -> Result<BTreeMap<String, String
 }
 
 fn source(path: &Path) -> Result<Source, Failure> {
+    /// `up` loads a project again if its last release has recorded further files.
+    static INPUT: LazyLock<Result<String, String>> =
+        LazyLock::new(|| text_at_most(stdin(), MAX_FILE_BYTES).map_err(|error| error.to_string()));
     let (name, text) = match path == Path::new("-") {
-        true => ("standard input".to_owned(), text_at_most(stdin(), MAX_FILE_BYTES)),
-        false => (path.display().to_string(), fs::File::open(path).and_then(|file| text_at_most(file, MAX_FILE_BYTES))),
+        true => ("standard input".to_owned(), INPUT.clone()),
+        false => {
+            let text = fs::File::open(path).and_then(|file| text_at_most(file, MAX_FILE_BYTES));
+            (path.display().to_string(), text.map_err(|error| error.to_string()))
+        }
     };
     let text = text.map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
     Ok(Source { name, text })

@@ -12,10 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{
-    files::{DOT_ENV, StackFiles},
-    find,
-};
+use super::find;
 use crate::{failure::Failure, out};
 
 /// The directory to which recorded names are relative. It is the same with and without `-f`, as far as that can be.
@@ -37,27 +34,52 @@ fn relative(files: &[PathBuf], root: Option<&Path>) -> Vec<String> {
     files.iter().map(name).collect::<Option<Vec<_>>>().filter(|all| Record::can_record(all)).unwrap_or_default()
 }
 
-/// The files that the next release records. Warns if the defaults have chosen others than the `last` release had.
-pub(super) fn next(flags: &Project, files: &StackFiles, last: &pb::Project) -> pb::Project {
+/// The files that the next release records.
+pub(super) fn next(flags: &Project) -> pb::Project {
     let root = root(flags);
-    let list = |flag: &str, named: &[PathBuf], default: Vec<PathBuf>, last: &Vec<String>| {
-        if !named.is_empty() || last.is_empty() {
-            return relative(named, root.as_deref());
+    let [files, env_files] = [&flags.file, &flags.env_file].map(|named| relative(named, root.as_deref()));
+    pb::Project { files, env_files, notes: Vec::new() }
+}
+
+/// A command's flags, with the files of the last release where they name none.
+#[derive(Debug)]
+pub(super) struct Recorded {
+    pub(super) flags: Project,
+    stack: String,
+    /// What was added, as a user would type it.
+    added: String,
+}
+
+impl Recorded {
+    /// `None` if there is nothing to add.
+    pub(super) fn of(given: &Project, stack: &str, last: &pb::Project) -> Option<Self> {
+        let (mut flags, mut added) = (Project { project_name: stack.parse().ok(), ..given.clone() }, Vec::new());
+        let (root, has_files) =
+            (root(given).unwrap_or_default(), !given.file.is_empty() || find::is_named_by_variable(given));
+        for (flag, is_named, names, into) in [
+            ("-f", has_files, &last.files, &mut flags.file),
+            ("--env-file", !given.env_file.is_empty(), &last.env_files, &mut flags.env_file),
+        ] {
+            for name in names.iter().filter(|_| !is_named) {
+                into.push(root.join(name));
+                added.push(format!("{flag} {name}"));
+            }
         }
-        if relative(&default, root.as_deref()) == *last {
-            return last.clone();
-        }
-        let flags = Vec::from_iter(last.iter().map(|name| format!("{flag} {name}"))).join(" ");
-        out::note(format!(
-            "warning: the last release was made with '{flags}', and this command reads other files; if you have forgotten that, \
-             press Ctrl-C, or run 'shoal stack rollback' afterwards"
-        ));
-        Vec::new()
-    };
-    pb::Project {
-        files: list("-f", &flags.file, files.names(), &last.files),
-        env_files: list("--env-file", &flags.env_file, vec![files.directory().join(DOT_ENV)], &last.env_files),
-        notes: Vec::new(),
+        (!added.is_empty()).then(|| Self { flags, stack: stack.to_owned(), added: added.join(" ") })
+    }
+
+    /// Says which files were `read`, in a note or in the error.
+    pub(super) fn announce<T>(&self, read: Result<T, Failure>) -> Result<T, Failure> {
+        let Self { stack, added, .. } = self;
+        let read = read.map_err(|why| Failure {
+            message: format!(
+                "{}\nthe last release of {stack} was made with '{added}': name those files, or others",
+                why.message
+            ),
+            ..why
+        })?;
+        out::note(format!("using '{added}', as the last release of {stack} did"));
+        Ok(read)
     }
 }
 
@@ -71,41 +93,20 @@ pub(super) async fn flags(client: &Client, given: &Project, key: Option<&String>
     let Some(pb::Stack { project: Some(last), services, .. }) = projects::stack(client, &name).await? else {
         return Ok(given.clone());
     };
-    let (mut flags, mut added) = (Project { project_name: Some(name.parse()?), ..given.clone() }, Vec::new());
-    let (root, has_files) =
-        (root(given).unwrap_or_default(), !given.file.is_empty() || find::is_named_by_variable(given));
-    for (flag, is_named, names, into) in [
-        ("-f", has_files, &last.files, &mut flags.file),
-        ("--env-file", !given.env_file.is_empty(), &last.env_files, &mut flags.env_file),
-    ] {
-        for name in names.iter().filter(|_| !is_named) {
-            into.push(root.join(name));
-            added.push(format!("{flag} {name}"));
-        }
-    }
-    if added.is_empty() {
-        return Ok(given.clone());
-    }
-    let added = added.join(" ");
-    let loaded = find::project(&flags).and_then(|mut files| {
+    let Some(recorded) = Recorded::of(given, &name, &last) else { return Ok(given.clone()) };
+    let loaded = find::project(&recorded.flags).and_then(|mut files| {
         files.activate(&Vec::from_iter(key.cloned()));
         files.named()
     });
-    let is_deployed = key.is_none_or(|key| services.contains(&service_name(&name, key)));
-    match loaded {
-        Ok((loaded, _)) if is_deployed || key.is_some_and(|key| loaded.project.services.contains_key(key)) => {
-            out::note(format!("using '{added}', as the last release of {name} did"));
-            Ok(flags)
-        }
-        Err(why) if is_deployed => Err(Failure {
-            message: format!(
-                "{}\nthe last release of {name} was made with '{added}': name those files, or others",
-                why.message
-            ),
-            ..why
-        }),
-        Ok(_) | Err(_) => Ok(given.clone()),
+    let has_it = |key: &String| {
+        services.contains(&service_name(&name, key))
+            || loaded.as_ref().is_ok_and(|(loaded, _)| loaded.project.services.contains_key(key))
+    };
+    if !key.is_none_or(has_it) {
+        return Ok(given.clone());
     }
+    recorded.announce(loaded)?;
+    Ok(recorded.flags)
 }
 
 /// Prints each note about a project only if its last release did not have it.

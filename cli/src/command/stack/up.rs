@@ -11,7 +11,7 @@ mod ended;
 mod executable;
 mod found;
 mod git;
-mod hosts;
+pub(super) mod hosts;
 mod ipv6;
 mod layout;
 mod loaded;

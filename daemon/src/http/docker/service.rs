@@ -117,6 +117,7 @@ impl Engine {
             request_id: request_id(),
             rollback,
             revision: shoal_proto::SPEC_REVISION,
+            ..Default::default()
         };
         match self.client.control().update_service(request).await {
             Ok(reply) => {

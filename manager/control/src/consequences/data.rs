@@ -1,48 +1,160 @@
-//! Compares the data that a service has had last with what it gets, whichever command changes it.
+//! Compares the data that a service has had last with what it gets, whichever command changes it. A change that takes data from a
+//! slot is refused, unless the user has given that data up.
 
 use shoal_common::{
+    Invalid,
     data::Storage,
     path_volume,
-    service::{ContainerSpec, Mount, ServiceSpec},
+    service::{Mount, MountSource, ServiceSpec},
+    setting::GIVES_UP,
     snapshot::replaced_name,
+    unnamed::TaskPath,
 };
 use shoal_state::{Claim, Data, Service, State};
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
-/// The warnings for a service that a command has created or changed. `old` is that service before, also under another name.
-pub(super) fn changes(old: Option<&Service>, new: &Service, before: &State, after: &State) -> BTreeSet<String> {
-    let (old, spec) = (old.map(|it| &it.spec), &new.spec);
-    let is_new = |mount: &&Mount| {
-        mount.claimed_source().is_some() && old.is_none_or(|old| old.mounts().all(|had| had.source != mount.source))
-    };
-    let gained = Vec::from_iter(spec.mounts().filter(is_new).filter(|_| spec.one_off_of().is_none()));
-    let claims = || before.claims_of_service(old.map_or(&spec.name, |old| &old.name));
-    let is_claimed =
-        |mount: &Mount| claims().any(|it| it.data.is_some() && Some(&*it.source) == mount.claimed_source());
-    // A service that was removed has left its claims, and no record of where it had mounted them.
-    let unclaimed = gained.iter().copied().find(|mount| !is_claimed(mount));
-    let mut warnings = BTreeSet::new();
-    for (claim, data) in claims().filter_map(|claim| Some((claim, claim.data.as_ref()?))) {
-        let warning = match old {
+use super::{Consequences, Intent, storage::name_of};
+
+/// Data that a slot no longer gets.
+struct Loss<'s> {
+    claim: &'s Claim,
+    data: &'s Data,
+    /// The directory of the volume that the slot has had, if it gets another one of the same volume.
+    subpath: &'s str,
+    /// Says where the data stays, if the change is made.
+    warning: String,
+}
+
+/// Judges a service that a command has created or changed. `old` is that service before, also under another name.
+pub(super) fn check(
+    old: Option<&Service>,
+    new: &Service,
+    [before, after]: [&State; 2],
+    intent: &Intent,
+    found: &mut Consequences,
+) {
+    let spec = &new.spec;
+    let claims = before.claims_of_service(&old.unwrap_or(new).spec.name);
+    let claims = Vec::from_iter(claims.filter_map(|claim| Some((claim, claim.data.as_ref()?))));
+    let is_claimed = |mount: &Mount| claims.iter().any(|(claim, _)| Some(&*claim.source) == mount.claimed_source());
+    // A service that was removed has left its claims, and no record of which of them it had mounted last.
+    let unclaimed = spec.mounts().find(|it| it.claimed_source().is_some() && !is_claimed(it));
+    let gets_nothing = new.owner.is_some() && !claims.iter().any(|(claim, data)| is_mounted(claim, data, spec));
+    let (mut warnings, mut refused) = (BTreeSet::new(), BTreeMap::new());
+    for (claim, data) in claims.iter().copied() {
+        let is_replaced = |state: &State| data.instance.is_some_and(|it| state.snapshots.replaced.contains_key(&it));
+        if is_replaced(after) && !is_replaced(before) {
+            warnings
+                .extend(renewed(claim, data, before).filter(|_| old.is_some_and(|old| claim.counts_for(&old.spec))));
+            continue;
+        }
+        let loss = |warning| Loss { claim, data, subpath: "", warning };
+        let target = before.claim_target(claim).unwrap_or_default();
+        let loss = match old.map(|it| &it.spec) {
             Some(old) if !claim.counts_for(old) => None,
-            Some(old) if claim.counts_for(spec) => {
-                let is_renewed = data.instance.is_some_and(|it| after.snapshots.replaced.contains_key(&it));
-                renewed(claim, data, before).filter(|_| is_renewed).or_else(|| other_subpath(claim, old, spec))
-            }
+            Some(old) if claim.counts_for(spec) => other_subpath(claim, data, old, spec),
+            _ if is_mounted(claim, data, spec) => None,
             Some(_) => {
-                let target = before.claim_target(claim).unwrap_or_default();
-                let successor = spec.mounts().find(|it| it.target == target && it.claimed_source().is_some());
-                Some(match successor {
+                Some(loss(match spec.mounts().find(|it| it.target == target && it.claimed_source().is_some()) {
                     Some(mount) => replaced(spec, mount, is_claimed(mount), data),
                     None => left_behind(claim, data, target),
-                })
+                }))
             }
-            None => unclaimed.filter(|_| !claim.counts_for(spec)).map(|mount| replaced(spec, mount, false, data)),
+            None => match unclaimed {
+                Some(mount) => Some(loss(replaced(spec, mount, false, data))),
+                None => gets_nothing.then(|| loss(left_behind(claim, data, target))),
+            },
         };
-        warnings.extend(warning);
+        match loss {
+            Some(loss) if is_harmless(&loss, old, spec, intent) || is_given_up(&loss, old, new, intent) => {
+                warnings.insert(loss.warning);
+            }
+            Some(loss) => _ = refused.entry(loss.name()).or_insert(loss),
+            None => {}
+        }
     }
-    warnings.extend(gained.into_iter().filter_map(|mount| of_other_stack(mount, new, before)));
-    warnings
+    found.warnings.extend(warnings);
+    found.refusals.extend((!refused.is_empty()).then(|| refusal(old.unwrap_or(new), &refused, intent)));
+}
+
+impl Loss<'_> {
+    /// What gives it up: the volume or the directory as the spec has named it, or the path of a volume without a name.
+    fn name(&self) -> String {
+        let source = TaskPath::path_of_source(&self.claim.source).unwrap_or(&self.claim.source);
+        if self.subpath.is_empty() { source.to_owned() } else { format!("{source}/{}", self.subpath) }
+    }
+}
+
+/// Whether the spec still has the data, perhaps under another spelling, read-only or without a claim.
+fn is_mounted(claim: &Claim, data: &Data, spec: &ServiceSpec) -> bool {
+    let is_it = |name: &str| {
+        Path::new(name) == Path::new(&claim.source)
+            || (data.storage.volume().is_some() && name == data.storage.as_str())
+    };
+    claim.counts_for(spec) || spec.mounts().any(|it| name_of(it).into_iter().chain(it.host_source()).any(is_it))
+}
+
+/// Whether the slot has written nothing there, or goes back from an update that has never proven itself.
+fn is_harmless(Loss { claim, .. }: &Loss<'_>, old: Option<&Service>, spec: &ServiceSpec, intent: &Intent) -> bool {
+    let only_reads = |old: &Service| {
+        !claim.is_unnamed() && old.spec.mounts().all(|it| it.read_only || it.claimed_source() != Some(&claim.source))
+    };
+    let undoes_failure = |old: &Service| {
+        let good = old.unfinished_update().and_then(|update| old.spec_at(update.good?));
+        intent.rollback.is_some() && good.is_some_and(|good| good.mounts().eq(spec.mounts()))
+    };
+    intent.unwritten_copies.contains(&claim.source) || old.is_some_and(|old| only_reads(old) || undoes_failure(old))
+}
+
+fn is_given_up(loss: &Loss<'_>, old: Option<&Service>, new: &Service, intent: &Intent) -> bool {
+    let Loss { claim, data, .. } = loss;
+    // The labels that a stack had in an earlier release say nothing of what has been written since.
+    let labels = &old.filter(|_| intent.rollback.is_some()).unwrap_or(new).spec.labels;
+    let name = loss.name();
+    let key = new.owner.as_ref().and_then(|it| name.strip_prefix(it.stack.as_str())?.strip_prefix('_'));
+    let volume = data.storage.volume().filter(|_| claim.is_unnamed()).map(|it| it.as_str());
+    let is_named =
+        |word: &str| [Some(&*name), key, volume].into_iter().flatten().any(|it| Path::new(it) == Path::new(word));
+    let at = TaskPath::of_source(&claim.source);
+    let is_unmounted = |target: &String| match &at {
+        Some(at) => at.is_at(target),
+        None => old
+            .iter()
+            .flat_map(|it| it.spec.mounts())
+            .any(|it| it.target == *target && it.claimed_source() == Some(&claim.source)),
+    };
+    // Only the user's word that a path is disposable ends such a claim without another mount in its place.
+    let is_disposable = at.as_ref().is_some_and(|at| {
+        let covers = |it: &Mount| at.is_at(&it.target) && !matches!(it.source, MountSource::Anonymous(_));
+        new.spec.container_of(at).is_some_and(|container| !container.mounts.iter().any(covers))
+    });
+    GIVES_UP.items(labels).any(is_named) || intent.unmounted.iter().any(is_unmounted) || is_disposable
+}
+
+fn refusal(service: &Service, losses: &BTreeMap<String, Loss<'_>>, intent: &Intent) -> Invalid {
+    let name = &service.spec.name;
+    let place = |Loss { data, subpath, .. }: &Loss<'_>| {
+        let slash = if subpath.is_empty() { "" } else { "/" };
+        format!("{}{slash}{subpath} on {}", data.storage.described(), data.host)
+    };
+    let places = Vec::from_iter(losses.values().map(place)).join(" and ");
+    let quoted = |it: &String| if it.contains(['{', ',', ' ', '[', ']', '#']) { format!("{it:?}") } else { it.clone() };
+    let key = format!("'x-shoal-gives-up: [{}]'", Vec::from_iter(losses.keys().map(quoted)).join(", "));
+    let label = format!("{}={}", GIVES_UP.key(), Vec::from_iter(losses.keys().map(String::as_str)).join(","));
+    let why = match intent.rollback {
+        Some(_) => format!(
+            "the rollback would take its last data from it, which is in {places}. To go back without that, deploy the earlier \
+             file with {key} in the service, or first run 'shoal service update --label-add {label} {name}'"
+        ),
+        None => format!(
+            "it would no longer get its data in {places}; mount that as before, and look for a missing file or variable, or a \
+             moved path. To go on without that data, add {key} to the service, or the label {label}"
+        ),
+    };
+    Invalid::because("service", name, why)
 }
 
 fn replaced(spec: &ServiceSpec, mount: &Mount, has_had_it: bool, data: &Data) -> String {
@@ -88,32 +200,15 @@ fn renewed(claim: &Claim, data: &Data, state: &State) -> Option<String> {
     ))
 }
 
-fn other_subpath(claim: &Claim, old: &ServiceSpec, new: &ServiceSpec) -> Option<String> {
-    let had = old.mounts().filter(|it| it.claimed_source() == Some(&claim.source));
+fn other_subpath<'s>(claim: &'s Claim, data: &'s Data, old: &'s ServiceSpec, new: &ServiceSpec) -> Option<Loss<'s>> {
+    let had = old.mounts().filter(|it| it.claimed_source() == Some(&claim.source) && !it.read_only);
     let mut pairs =
         had.filter_map(|had| Some((had, new.mounts().find(|it| it.target == had.target && it.source == had.source)?)));
-    let (had, now) = pairs.find(|(had, now)| had.volume.subpath != now.volume.subpath)?;
-    let (name, source) = (&new.name, &claim.source);
-    Some(format!(
-        "{name} gets {source}/{} at {}, and not its last data; that stays in {source}/{}",
-        now.volume.subpath, now.target, had.volume.subpath
-    ))
-}
-
-/// Staging may be about to start a second database on the files of production.
-fn of_other_stack(mount: &Mount, service: &Service, state: &State) -> Option<String> {
-    let (volume, own) = (
-        mount.kept_source().filter(|it| !mount.read_only && !ContainerSpec::is_template(it))?,
-        &service.owner.as_ref()?.stack,
+    let (had, now) = pairs.find(|(had, now)| Path::new(&had.volume.subpath) != Path::new(&now.volume.subpath))?;
+    let (name, source, subpath) = (&new.name, &claim.source, &had.volume.subpath);
+    let warning = format!(
+        "{name} gets {source}/{} at {}, and not its last data; that stays in {source}/{subpath}",
+        now.volume.subpath, now.target
     );
-    let mut writers = state
-        .services
-        .values()
-        .filter(|other| other.spec.mounts().any(|it| it.source == mount.source && !it.read_only));
-    let other = writers.find_map(|other| Some(&other.owner.as_ref()?.stack).filter(|stack| *stack != own))?;
-    Some(format!(
-        "{} writes to volume {volume}, as the stack {other} does; unless both shall have the same data, give the volume a name \
-         with ${{COMPOSE_PROJECT_NAME}}",
-        service.spec.name
-    ))
+    Some(Loss { claim, data, subpath, warning })
 }

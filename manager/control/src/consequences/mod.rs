@@ -4,10 +4,13 @@
 mod addresses;
 mod data;
 pub(crate) mod images;
+mod intent;
 mod mesh;
 pub(crate) mod networks;
 mod schedules;
 mod split;
+mod stacks;
+mod storage;
 mod writers;
 
 use shoal_common::{
@@ -21,6 +24,7 @@ use shoal_state::{
 use std::collections::BTreeSet;
 
 use crate::scheduler::filter::unmet;
+pub use intent::{Intent, Rollback};
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Consequences {
@@ -31,12 +35,20 @@ pub struct Consequences {
 
 impl Consequences {
     pub fn of(before: &State, after: &State) -> Self {
-        Self::omitting(before, after, &BTreeSet::new())
+        Self::with(before, after, &Intent::default())
     }
 
-    /// The same for a deploy that leaves out these services of its file, such as those of inactive profiles.
-    pub fn omitting(before: &State, after: &State, omitted: &BTreeSet<String>) -> Self {
-        let mut found = Self::default();
+    pub fn with(before: &State, after: &State, intent: &Intent) -> Self {
+        // What harms data is kept apart, because it also refuses a manual rollback.
+        let (mut found, mut of_data) = (Self::default(), Self::default());
+        let mut deployed = BTreeSet::from_iter(intent.part.iter().map(|(stack, _)| stack.clone()));
+        for row in before.deploys.diff(&after.deploys) {
+            let (name, [old, Some(new)]) = (key_of(&row), sides(&row)) else { continue };
+            if !old.is_some_and(|old| old.is_same_apart_from_outcomes(new)) {
+                deployed.insert(name.clone());
+                found.warnings.extend(schedules::of_stack(name, before, after));
+            }
+        }
         for row in before.services.diff(&after.services) {
             let [old, Some(new)] = sides(&row) else { continue };
             split::check(old, new, after, &mut found);
@@ -47,7 +59,10 @@ impl Consequences {
             found.warnings.extend(freezes_with_a_manager(old, new, after));
             let earlier = old.or_else(|| renamed(new, before));
             found.warnings.extend(schedules::weakened(earlier, new, before));
-            found.warnings.extend(data::changes(earlier, new, before, after));
+            data::check(earlier, new, [before, after], intent, &mut of_data);
+            let is_of_file = new.owner.as_ref().is_some_and(|it| deployed.contains(&it.stack));
+            of_data.refusals.extend(stacks::beside_database(earlier, new, before, is_of_file));
+            of_data.refusals.extend(stacks::second_writer(earlier, new, before));
         }
         for row in before.networks.diff(&after.networks) {
             match sides(&row) {
@@ -57,15 +72,20 @@ impl Consequences {
             }
         }
         found.warnings.extend(networks::of_changes(before, after));
-        for row in before.deploys.diff(&after.deploys) {
-            let (name, [old, Some(new)]) = (key_of(&row), sides(&row)) else { continue };
-            if old.is_some_and(|old| old.is_same_apart_from_outcomes(new)) {
-                continue;
-            }
-            writers::check(name, before, after, omitted, &mut found);
-            found.warnings.extend(schedules::of_stack(name, before, after));
+        deployed.iter().for_each(|stack| writers::check(stack, before, after, intent, &mut of_data));
+        if intent.rollback.is_some() {
+            found.only_warn();
         }
+        if intent.rollback == Some(Rollback::Automatic) {
+            of_data.only_warn();
+        }
+        found.refusals.extend(of_data.refusals);
+        found.warnings.extend(of_data.warnings);
         found
+    }
+
+    fn only_warn(&mut self) {
+        self.warnings.splice(..0, self.refusals.drain(..).map(|it| it.reason));
     }
 }
 

@@ -39,13 +39,7 @@ pub(super) fn check(old: Option<&Service>, new: &Service, after: &State, found: 
     }
     if shared.is_empty() && !is_scaled_up {
         let Some(why) = apart(&hosts, &group, after).filter(|_| hosts.len() > claimed_hosts) else { return };
-        // In Swarm, each host has its own volume of a name, and a user may count on that.
-        return match new.keeps_unnamed() || spec.one_off_of().is_some() {
-            true => {
-                found.refusals.push(Invalid::because("service", &spec.name, format!("it needs one host, but {why}")))
-            }
-            false => found.warnings.push(format!("{} starts with an empty volume, because {why}", spec.name)),
-        };
+        return found.refusals.push(Invalid::because("service", &spec.name, format!("it needs one host, but {why}")));
     }
     let Some(why) = apart(&hosts, &group, after).or_else(|| unplaceable(new, &hosts, &group, after)) else { return };
     let names = Vec::from_iter(group.members.iter().map(|it| it.spec.name.as_str())).join(", ");

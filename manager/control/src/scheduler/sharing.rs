@@ -29,15 +29,6 @@ pub fn sharing<'a>(state: &State, spec: &ServiceSpec, others: impl Iterator<Item
                  {source}-{{{{.Task.Slot}}}} gives each a volume of its own"
             ));
         }
-        let mounts_it =
-            |other: &&ServiceSpec| other.name != *name && other.mounts().any(|m| m.kept_source() == Some(source));
-        if let Some(other) = others.iter().copied().find(mounts_it) {
-            warnings.push(format!(
-                "{name} writes to volume {source}, which {} mounts too: their tasks share it on one host, and have separate \
-                 data on different hosts",
-                other.name
-            ));
-        }
     }
     warnings
 }

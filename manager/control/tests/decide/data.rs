@@ -306,8 +306,7 @@ fn a_spec_whose_tasks_would_share_a_directory_gets_a_warning() {
         ((|_: &mut ServiceSpec| {}) as fn(&mut ServiceSpec), ""),
         (|spec| spec.mode = shoal_common::service::Mode::Replicated { replicas: 3 }, "more replicas than hosts"),
         (|spec| spec.update.order = shoal_common::service::UpdateOrder::StartFirst, ""),
-        (|spec| spec.container.mounts.push(mount("shared")), "which dump mounts too"),
-        (|spec| spec.container.mounts.push(Mount { read_only: true, ..mount("shared") }), ""),
+        (|spec| spec.container.mounts.push(mount("shared")), ""),
     ] {
         let mut spec = crate::lab::spec("db", 2);
         with_data(&mut spec);

@@ -1,54 +1,157 @@
-//! No service gets other data than it had last without a warning.
+//! No change takes data from a slot, unless the user has given it up.
 
 use shoal_common::{
     directory::DataKind,
     node::Liveness,
-    service::{Mount, ServiceSpec},
+    service::{Mount, MountSource, ServiceSpec, UpdateState},
+    setting::GIVES_UP,
+    task::TaskState,
 };
-use shoal_control::on_mount_points;
+use shoal_control::{Intent, Rollback, on_mount_points};
 use shoal_state::Command;
 
 use crate::{
     data::{bind, mount},
     lab::{Lab, spec},
-    stacks::{change, deploy, has, hosts, id, on, rollback, service, up},
+    stacks::{change, change_with, deploy, has, hosts, id, on, rollback, service, up},
 };
 
-fn db(volume: &str) -> ServiceSpec {
-    service("shop_db", 1, vec![Mount { target: "/data".to_owned(), ..mount(volume) }])
+fn volume(name: &str) -> Mount {
+    Mount { target: "/data".to_owned(), ..mount(name) }
+}
+
+fn db(name: &str) -> ServiceSpec {
+    service("shop_db", 1, vec![volume(name)])
+}
+
+fn giving_up(names: &str, mut spec: ServiceSpec) -> ServiceSpec {
+    GIVES_UP.add(&mut spec.labels, names);
+    spec
+}
+
+fn update(lab: &Lab, spec: ServiceSpec, rollback: bool) -> Command {
+    let old = lab.service(id(lab, "shop_db"));
+    Command::UpdateService { service: old.id, version: old.version, spec: Box::new(spec), rollback }
+}
+
+fn remove_stack(lab: &mut Lab) {
+    change(lab, Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
+    lab.settle_in_time();
+}
+
+/// A lab in which `shop_db` has run with this mount.
+fn with(mount: Mount) -> Lab {
+    let mut lab = Lab::new(1);
+    ["/srv/a", "/srv/a/", "/srv/b"].into_iter().for_each(|path| lab.has_path(1, path, Some(DataKind::Local)));
+    up(&mut lab, &[&service("shop_db", 1, vec![mount])]);
+    lab
 }
 
 #[test]
-fn a_deploy_and_its_rollback_name_both_volumes() {
-    let mut lab = Lab::new(1);
-    assert_eq!([up(&mut lab, &[&db("v15")]), up(&mut lab, &[&db("v15")])], ["", ""]);
-    has(&up(&mut lab, &[&db("v16")]), "gets v16 at /data, and not its last data; that stays in volume v15");
-    let said = change(&mut lab, rollback()).unwrap();
-    has(&said, "gets v15 at /data, as it has left that earlier, and not its last data; that stays in volume v16");
+fn a_loss_is_refused_by_every_command_until_the_label_of_the_refusal_is_pasted() {
+    let inside = |subpath: &str| {
+        let mut mount = volume("rows");
+        subpath.clone_into(&mut mount.volume.subpath);
+        mount
+    };
+    for (had, gets, name) in [
+        (volume("v15"), Some(volume("v16")), "v15"),
+        (volume("v15"), None, "v15"),
+        (volume("v15"), Some(Mount::new(MountSource::Tmpfs, "/data")), "v15"),
+        (bind("/srv/a", None), Some(bind("/srv/b", None)), "/srv/a"),
+        (inside("a"), Some(inside("b")), "rows/a"),
+    ] {
+        for way in ["deploy", "prune", "update", "return"] {
+            let (mut lab, next) = (with(had.clone()), service("shop_db", 1, Vec::from_iter(gets.clone())));
+            match way {
+                // A claim does not record a subpath.
+                "return" if name == "rows/a" => continue,
+                "return" => remove_stack(&mut lab),
+                _ => {}
+            }
+            let mut send = |spec: ServiceSpec| {
+                let command =
+                    if way == "update" { update(&lab, spec, false) } else { deploy(&[&spec], way == "prune") };
+                change(&mut lab, command)
+            };
+            let why = send(next.clone()).unwrap_err();
+            has(&why, &format!("'x-shoal-gives-up: [{name}]'"));
+            assert!(send(giving_up("other, /data", next.clone())).is_err(), "{way} {name}");
+            let (_, pasted) = why.split_once("x-shoal-gives-up=").unwrap();
+            has(&send(giving_up(pasted, next)).unwrap(), name);
+        }
+    }
 }
 
 #[test]
-fn a_stack_that_returns_with_another_volume_names_the_old_one() {
-    let mut lab = Lab::new(1);
-    for (volume, expected) in
-        [("dir-data", ""), ("dir-data", ""), ("dir-up-data", "stays in volume dir-data"), ("dir-up-data", "")]
+fn what_loses_no_written_data_needs_no_word() {
+    let read = |mount| Mount { read_only: true, ..mount };
+    for (had, gets) in [
+        (volume("rows"), vec![volume("rows"), mount("more")]),
+        (volume("rows"), vec![mount("rows")]),
+        (read(volume("v1")), vec![read(volume("v2"))]),
+        (bind("/srv/a", None), vec![read(bind("/srv/a", None))]),
+        (bind("/srv/a", None), vec![bind("/srv/a/", None)]),
+    ] {
+        let mut lab = with(had);
+        change(&mut lab, deploy(&[&service("shop_db", 1, gets)], true)).unwrap();
+    }
+    // What was given up once stays so, also without the line and after the stack was removed.
+    let mut lab = with(volume("shop_v15"));
+    up(&mut lab, &[&giving_up("v15", db("shop_v16"))]);
+    assert_eq!(up(&mut lab, &[&db("shop_v16")]), "");
+    remove_stack(&mut lab);
+    assert_eq!(up(&mut lab, &[&db("shop_v16")]), "");
+}
+
+#[test]
+fn a_request_gives_up_only_the_mount_or_the_copy_that_it_names() {
+    let unmounted = |path: &str| Intent { unmounted: [path.to_owned()].into(), ..Intent::default() };
+    let unwritten = |name: &str| Intent { unwritten_copies: [name.to_owned()].into(), ..Intent::default() };
+    for (intent, is_accepted) in
+        [(unmounted("/data"), true), (unmounted("/d"), false), (unwritten("v15"), true), (unwritten("v16"), false)]
     {
-        let said = up(&mut lab, &[&db(volume)]);
-        assert!(said.contains(expected) && said.is_empty() == expected.is_empty(), "{volume}: {said}");
-        change(&mut lab, Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
-        lab.settle_in_time();
+        let mut lab = with(volume("v15"));
+        let command = update(&lab, db("v16"), false);
+        assert_eq!(change_with(&mut lab, command, &intent).is_ok(), is_accepted, "{intent:?}");
     }
 }
 
 #[test]
-fn a_writer_on_the_volume_of_another_stack_names_that_stack() {
+fn a_rename_takes_no_second_volume_from_the_slot() {
     let mut lab = Lab::new(1);
-    up(&mut lab, &[&db("rows")]);
-    let mut staging = deploy(&[&ServiceSpec { name: "staging_db".parse().unwrap(), ..db("rows") }], false);
-    if let Command::DeployStack { name, .. } = &mut staging {
-        *name = "staging".parse().unwrap();
-    }
-    has(&change(&mut lab, staging).unwrap(), "staging_db writes to volume rows, as the stack shop does");
+    up(&mut lab, &[&service("shop_db", 1, vec![mount("rows"), mount("log")])]);
+    let renamed = service("shop_pg", 1, vec![mount("rows")]);
+    has(&change(&mut lab, deploy(&[&renamed], true)).unwrap_err(), "x-shoal-gives-up: [log]");
+    up(&mut lab, &[&giving_up("log", renamed)]);
+}
+
+#[test]
+fn only_a_manual_rollback_across_a_volume_that_has_served_is_refused() {
+    let back = |rollback| Intent { rollback: Some(rollback), ..Intent::default() };
+    let mut lab = with(volume("v15"));
+    up(&mut lab, &[&giving_up("v16", db("v15"))]);
+    up(&mut lab, &[&giving_up("v15", db("v16"))]);
+    assert_eq!(lab.update_status(id(&lab, "shop_db")).0, UpdateState::Completed);
+    has(&change(&mut lab, rollback()).unwrap_err(), "deploy the earlier file with 'x-shoal-gives-up: [v16]'");
+    let (command, before) = (update(&lab, db("v15"), true), lab.state.clone());
+    has(
+        &change_with(&mut lab, command.clone(), &back(Rollback::Manual)).unwrap_err(),
+        "--label-add x-shoal-gives-up=v16 shop_db",
+    );
+    change_with(&mut lab, command, &back(Rollback::Automatic)).unwrap();
+    lab.state = before;
+    lab.update(id(&lab, "shop_db"), |spec| GIVES_UP.add(&mut spec.labels, "v16"));
+    has(&change(&mut lab, rollback()).unwrap(), "gets v15 at /data, as it has left that earlier");
+
+    let mut lab = with(volume("v15"));
+    let mut failing = giving_up("v15", db("v16"));
+    failing.update.monitor = std::time::Duration::from_secs(60);
+    change(&mut lab, deploy(&[&failing], true)).unwrap();
+    lab.settle();
+    lab.report(lab.in_slot(id(&lab, "shop_db"), 1).id, TaskState::Failed);
+    lab.settle();
+    has(&change(&mut lab, rollback()).unwrap(), "that stays in volume v16");
 }
 
 #[test]

@@ -7,10 +7,10 @@ use shoal_common::{
     label::STACK,
     node::Liveness,
     service::{Milestone, Mode, Mount, Protocol, Publish, PublishMode, RestartCondition, ServiceSpec, UpdateOrder},
-    setting::{CREATE_ONCE, ONE_HOST, RESOLVE_SELF},
+    setting::{CREATE_ONCE, GIVES_UP, ONE_HOST},
     task::{Slot, TaskState},
 };
-use shoal_control::Consequences;
+use shoal_control::{Consequences, Intent, Rollback};
 use shoal_state::{Command, DataChange, StackService, StackSpec, violations};
 use std::time::Duration;
 
@@ -46,10 +46,15 @@ pub(crate) fn rollback() -> Command {
 
 /// Proposes the command as the API does. Returns the warnings, or the refusal.
 pub(crate) fn change(lab: &mut Lab, command: Command) -> Result<String, String> {
+    let rollback = matches!(command, Command::RollBackStack { .. }).then_some(Rollback::Manual);
+    change_with(lab, command, &Intent { rollback, ..Intent::default() })
+}
+
+pub(crate) fn change_with(lab: &mut Lab, command: Command, intent: &Intent) -> Result<String, String> {
     let before = lab.state.clone();
     lab.propose(command).map_err(|why| why.to_string())?;
     assert_eq!(violations(&lab.state), [""; 0]);
-    let Consequences { refusals, warnings } = Consequences::of(&before, &lab.state);
+    let Consequences { refusals, warnings } = Consequences::with(&before, &lab.state, intent);
     let Some(refusal) = refusals.first() else { return Ok(warnings.join("\n")) };
     lab.state = before;
     Err(refusal.reason.clone())
@@ -110,25 +115,6 @@ fn replicas_and_a_later_reader_run_where_the_volume_is() {
 }
 
 #[test]
-fn a_second_file_may_add_a_writer_only_with_another_command_and_only_by_stack_deploy() {
-    for (command, is_of_up, is_accepted) in [("work", false, true), ("work", true, false), ("serve", false, false)] {
-        let [web, mut worker] = [("shop_web", "serve"), ("shop_worker", command)].map(|(name, command)| {
-            let mut spec = service(name, 1, vec![mount("uploads")]);
-            spec.container.args = vec![command.to_owned()];
-            spec
-        });
-        if is_of_up {
-            RESOLVE_SELF.turn_on(&mut worker.labels);
-        }
-        let mut lab = Lab::new(1);
-        up(&mut lab, &[&web]);
-        let said = change(&mut lab, deploy(&[&worker], false));
-        assert_eq!(said.is_ok(), is_accepted, "{said:?}");
-        has(&said.unwrap_or_else(|why| why), "would write to uploads beside shop_web");
-    }
-}
-
-#[test]
 fn a_service_of_an_inactive_profile_has_not_left_the_file() {
     let [tool, web] = ["shop_tool", "shop_web"].map(|name| service(name, 1, vec![mount("uploads")]));
     let mut lab = Lab::new(1);
@@ -136,7 +122,8 @@ fn a_service_of_an_inactive_profile_has_not_left_the_file() {
     let before = lab.state.clone();
     lab.propose(deploy(&[&web], false)).unwrap();
     assert_eq!(Consequences::of(&before, &lab.state).refusals.len(), 1);
-    assert_eq!(Consequences::omitting(&before, &lab.state, &["shop_tool".to_owned()].into()), Consequences::default());
+    let intent = Intent { omitted: ["shop_tool".to_owned()].into(), ..Intent::default() };
+    assert_eq!(Consequences::with(&before, &lab.state, &intent), Consequences::default());
 }
 
 #[test]
@@ -197,22 +184,14 @@ fn no_task_gets_an_empty_namesake_of_a_volume_in_silence() {
     let mut lab = Lab::new(2);
     let (db, app) = (service("shop_db", 1, vec![mount("tables")]), service("shop_app", 1, vec![mount("photos")]));
     up(&mut lab, &[&on(1, db), &on(2, app)]);
-    let bare = spec("shop_app", 1);
     for name in ["shop_db", "shop_new"] {
-        let mut both = service(name, 1, vec![mount("tables"), mount("photos")]);
-        both.container.image = "other".to_owned();
-        let others = [&bare, &spec("shop_db", 1)].map(Clone::clone);
-        let command = |both: &ServiceSpec| {
-            deploy(&Vec::from_iter(others.iter().filter(|it| it.name != both.name).chain([both])), false)
-        };
-        let before = lab.state.clone();
-        has(
-            &change(&mut lab, command(&both)).unwrap(),
-            "starts with an empty volume, because host-1 has volume tables",
-        );
-        lab.state = before;
-        both.container.labels.insert(STACK.to_owned(), "shop".to_owned());
-        has(&change(&mut lab, command(&both)).unwrap_err(), "run 'shoal volume move photos --to host-1'");
+        let both = service(name, 1, vec![mount("tables"), mount("photos")]);
+        let others = [spec("shop_app", 1), spec("shop_db", 1)].map(|mut it| {
+            GIVES_UP.add(&mut it.labels, "tables,photos");
+            it
+        });
+        let command = deploy(&Vec::from_iter(others.iter().filter(|it| it.name != both.name).chain([&both])), false);
+        has(&change(&mut lab, command).unwrap_err(), "run 'shoal volume move photos --to host-1'");
     }
 }
 
@@ -319,14 +298,15 @@ fn no_deploy_adds_a_second_writer_in_silence() {
     lab.settle_in_time();
     let mut other = writer("shop_other");
     other.container.image = "other".to_owned();
-    has(&change(&mut lab, deploy(&[&other], false)).unwrap(), "shop_other would write to book beside shop_a");
+    has(&change(&mut lab, deploy(&[&other], false)).unwrap_err(), "shop_other would write to book beside shop_a");
 }
 
 #[test]
 fn a_volume_passes_from_a_running_service_to_a_new_one_in_two_deploys() {
     let mut lab = Lab::new(1);
     up(&mut lab, &[&service("shop_db", 1, vec![mount("book")])]);
-    let (db, old) = (service("shop_db", 1, vec![mount("next")]), service("shop_old", 1, vec![mount("book")]));
+    let (mut db, old) = (service("shop_db", 1, vec![mount("next")]), service("shop_old", 1, vec![mount("book")]));
+    GIVES_UP.add(&mut db.labels, "book");
     has(&change(&mut lab, deploy(&[&db, &old], false)).unwrap_err(), "deploy the change of shop_db first");
     up(&mut lab, &[&db]);
     assert_eq!(up(&mut lab, &[&db, &old]), "");

@@ -152,6 +152,35 @@ fn a_rename_that_would_leave_the_volume_behind_needs_a_prune() {
 }
 
 #[test]
+fn a_mount_over_a_written_volume_is_refused_unless_it_is_that_volume_or_the_path_is_given_up() {
+    use shoal_common::{
+        service::{Mount, MountSource},
+        setting::GIVES_UP,
+    };
+    for (source, given_up, is_accepted) in
+        [("rows", "", false), ("rows", "/data", true), ("own", "", true), ("", "", true)]
+    {
+        let mut lab = Lab::new(1);
+        let db = deploy(&mut lab, None, |_| {});
+        lab.settle();
+        let task = only(&lab, db).id;
+        let (own, before) = (writes(&mut lab, task), lab.state.clone());
+        let mut mount = Mount::new(MountSource::of_each_task(), "/data");
+        match source {
+            "" => mount.volume.anywhere = true,
+            "own" => mount.source = MountSource::Volume(own),
+            name => mount.source = MountSource::volume(name).unwrap(),
+        }
+        deploy(&mut lab, None, |spec| {
+            spec.container.mounts.push(mount);
+            GIVES_UP.add(&mut spec.labels, given_up);
+        });
+        let refusals = Consequences::of(&before, &lab.state).refusals;
+        assert_eq!(refusals.iter().any(|it| it.reason.contains("x-shoal-gives-up: [/data]")), !is_accepted, "{source}");
+    }
+}
+
+#[test]
 fn a_new_service_with_another_command_gets_no_data_of_a_pruned_one() {
     let mut lab = Lab::new(3);
     let db = deploy(&mut lab, None, |_| {});

@@ -160,7 +160,7 @@ pub(crate) fn names_service(source: &str) -> bool {
 }
 
 /// Whether both have the same image, or may have been built from the same source. That alone shows no rename.
-pub fn is_same_program(a: &ServiceSpec, b: &ServiceSpec) -> bool {
+fn is_same_program(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     let is_built = |spec: &ServiceSpec| name_and_digest(spec).0 == spec.name.as_str();
     has_same_image(a, b) || (is_built(a) && is_built(b) && a.container.args == b.container.args)
 }

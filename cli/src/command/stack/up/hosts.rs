@@ -16,10 +16,10 @@ use crate::{failure::Failure, out};
 const SHOWN_HOSTS: usize = 3;
 
 #[derive(Debug)]
-pub(super) struct Hosts(Vec<(pb::Node, pb::NodeDescription)>);
+pub(in crate::command::stack) struct Hosts(Vec<(pb::Node, pb::NodeDescription)>);
 
 impl Hosts {
-    pub(super) async fn list(client: &Client) -> Result<Self, Failure> {
+    pub(in crate::command::stack) async fn list(client: &Client) -> Result<Self, Failure> {
         let nodes = client.control().list_nodes(pb::ListNodesRequest::default()).await?.into_inner().nodes;
         Ok(Self(nodes.into_iter().filter_map(|mut node| node.description.take().map(|it| (node, it))).collect()))
     }
@@ -36,7 +36,7 @@ impl Hosts {
     }
 
     /// Whether some host meets the constraints of all these services.
-    pub(super) fn have_one_for(&self, specs: &[&Spec]) -> bool {
+    pub(in crate::command::stack) fn have_one_for(&self, specs: &[&Spec]) -> bool {
         let constraints = || specs.iter().flat_map(|spec| &spec.placement.constraints);
         self.0.iter().any(|(node, host)| constraints().all(|it| is_met(it, node, host)))
     }

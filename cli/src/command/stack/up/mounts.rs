@@ -3,11 +3,13 @@
 
 use shoal_client::{
     Client,
+    state::ClaimExt as _,
     uploads::{LocalImage, MountPoint, MountPoints, Target},
     volumes,
 };
 use shoal_common::{
     copy::{CopyPath, Sent},
+    path_volume,
     service::{Mount, MountSource},
     setting::SENT_FILES,
 };
@@ -22,7 +24,7 @@ use std::{
 
 use super::{
     found::{Contents, Found, find},
-    layout::{Deployed, Layout, Local, Place, SEND_ALL, Scope},
+    layout::{Deployed, Layout, Local, Place, SEND_ALL, Scope, is_same},
     names::Names,
     pack::{Source, Upload, withheld_databases},
 };
@@ -117,6 +119,27 @@ pub(super) async fn settle(
         packed.push(Packed { shown, upload, target, image, copy });
     }
     Ok((packed, notes))
+}
+
+/// The copies that these services no longer get as before, and whose hosts say that they have only what was sent.
+pub(super) async fn unwritten_copies(client: &Client, specs: &[Spec], deployed: &Deployed) -> Vec<String> {
+    let is_left = |claim: &&pb::Claim| {
+        let Some(spec) = specs.iter().find(|it| it.name.as_str() == claim.service()) else { return false };
+        let is_of_it = |mount: &&Mount| mount.kept_source() == Some(&claim.volume);
+        match deployed.service(spec) {
+            Some(before) => before.mounts().filter(is_of_it).any(|had| !spec.mounts().any(|it| is_same(it, had))),
+            None => !spec.mounts().any(|it| is_of_it(&it)),
+        }
+    };
+    let left = deployed.claims.iter().filter(|it| path_volume::is_copy(&it.volume)).filter(is_left);
+    let mut unwritten = Vec::new();
+    for volume in BTreeSet::from_iter(left.map(|it| &it.volume)) {
+        if volumes::are_as_sent(client, &Vec::from_iter(deployed.claims.iter().filter(|it| it.volume == *volume))).await
+        {
+            unwritten.push(volume.clone());
+        }
+    }
+    unwritten
 }
 
 /// If the path `is_missing`, a deployed service must not have had other files there.

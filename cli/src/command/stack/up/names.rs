@@ -51,11 +51,6 @@ impl Names {
         name.strip_prefix(&self.stack)?.strip_prefix("_copy-")
     }
 
-    /// Whether a path of the project has given a volume this name.
-    pub(super) fn is_of_path(&self, name: &str) -> bool {
-        self.of_copy(name).is_some() || name.strip_prefix(&self.stack).is_some_and(|rest| rest.starts_with("_dir-"))
-    }
-
     fn way(&self, path: &Path, is_home: bool) -> String {
         let shown = self.shown(path, is_home);
         let way = shown.strip_prefix("~/").map(|below| format!("home/{below}"));

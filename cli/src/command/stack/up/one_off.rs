@@ -44,6 +44,7 @@ pub(in crate::command::stack) async fn provide(
             .await
             .map_err(|it| Failure { message: format!("{it}\n--no-deps runs the command all the same"), ..it })?;
     }
+    request.omitted_services.extend(selection.deployed.iter().cloned());
     request.services.retain(|spec| spec.name == name || deployed().all(|it| it.name != spec.name));
 
     let image = |spec: &pb::ServiceSpec| spec.container.as_ref().map(|it| it.image.clone()).unwrap_or_default();

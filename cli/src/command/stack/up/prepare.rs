@@ -2,9 +2,11 @@
 
 use shoal_client::{Client, projects, services, uploads};
 use shoal_common::{Reference, service::FailureAction, setting::NEVER_PULLS};
-use shoal_flags::args::stack::Up;
+use shoal_compose::{Loaded, Stack};
+use shoal_flags::args::stack::{Project, Up};
 use shoal_proto::pb;
 use std::collections::BTreeSet;
+use tonic::Code;
 
 use super::{
     absolute,
@@ -23,9 +25,9 @@ use crate::{
     command::{
         stack::{
             deploy::{Resolve, pin},
-            files::failed,
+            files::{StackFiles, failed},
             find, history,
-            recorded::{self, Notes},
+            recorded::{self, Notes, Recorded},
         },
         upgrade::notices,
     },
@@ -55,20 +57,38 @@ pub(super) struct Prepared {
     pub(super) selection: Selection,
 }
 
-pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Result<Prepared, Failure> {
-    let mut files = find::project(&a.project)?;
+/// The files of a project.
+struct Read {
+    files: StackFiles,
+    loaded: Loaded,
+    stack: Stack,
+    /// Whether the whole file loads. The other services then count with all their keys, so that `up SERVICE` gives the specs of `up`.
+    checks_all: bool,
+}
+
+fn read(flags: &Project, a: &Up) -> Result<Read, Failure> {
+    let mut files = find::project(flags)?;
     files.activate(&a.services);
-    // Where the whole file loads, the other services count with all their keys, so that `up SERVICE` gives the specs of `up`.
     let checks_all =
         a.services.is_empty() || files.project(&mut |_| {}).is_ok_and(|(.., draft)| draft.wrong.is_empty());
     if !checks_all {
         files.check_only(&a.services);
     }
     let (loaded, stack) = files.named()?;
-    let selection = Selection::of(&loaded, &stack, a)?;
+    Ok(Read { files, loaded, stack, checks_all })
+}
+
+pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Result<Prepared, Failure> {
+    let given = read(&a.project, a);
+    let (name, given) = match &a.project.project_name {
+        Some(name) => (name.to_string(), given),
+        None => given.map(|it| (it.stack.name.clone(), Ok(it)))?,
+    };
     let client = match daemon.client().await {
         Ok(client) => client,
         Err(unreached) => {
+            let Read { files, loaded, stack, .. } = given?;
+            Selection::of(&loaded, &stack, a)?;
             let (_, _, draft) = files.project(&mut |note| out::note(note.to_string()))?;
             return Err(if draft.wrong.is_empty() { unreached } else { failed(draft.wrong) });
         }
@@ -78,14 +98,26 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
         services::list(&client, &[]),
         shoal_client::volumes::claims(&client, ""),
         uploads::list(&client, ""),
-        projects::stack(&client, &stack.name)
+        projects::stack(&client, &name)
     );
+    let last = match last {
+        // A caller who may not see the stack is refused by the deploy.
+        Err(status) if status.code() == Code::PermissionDenied => pb::Project::default(),
+        Err(status) => return Err(given.err().unwrap_or_else(|| status.into())),
+        Ok(last) => last.and_then(|it| it.project).unwrap_or_default(),
+    };
+    // A one-off command has chosen its files already.
+    let recorded = Recorded::of(&a.project, &name, &last).filter(|_| purpose != Purpose::OneOff);
+    let flags = recorded.as_ref().map_or(&a.project, |it| &it.flags);
+    let Read { mut files, loaded, stack, checks_all } = match &recorded {
+        Some(recorded) => recorded.announce(read(flags, a))?,
+        None => given?,
+    };
+    let selection = Selection::of(&loaded, &stack, a)?;
     let (hosts, present, claims) = (hosts?, present?, claims?);
-    // A caller who may not see the stack is refused by the deploy.
-    let last = last.ok().flatten().and_then(|it| it.project).unwrap_or_default();
     let mut notes = if purpose == Purpose::DryRun { Notes::default() } else { Notes::after(&last) };
-    find::override_note(&a.project, &files).iter().for_each(|note| notes.once(note));
-    let project = (purpose != Purpose::OneOff).then(|| recorded::next(&a.project, &files, &last));
+    find::override_note(flags, &files).iter().for_each(|note| notes.once(note));
+    let project = (purpose != Purpose::OneOff).then(|| recorded::next(flags));
     if a.prune {
         // The request must have what these services use, or it would be pruned.
         let exists = |key: &&String| {
@@ -139,8 +171,10 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
             .for_each(|notice| out::note(format!("a default has changed for {notice}")));
     }
     let needed_volumes = mounts::external(draft.specs.iter(), &stack);
+    let unwritten_copies = mounts::unwritten_copies(&client, &draft.specs, &deployed).await;
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
     let mut request = pb::DeployStackRequest { prune: a.prune, keeps_unnamed: Some(true), needed_volumes, ..request };
+    request.unwritten_copies = unwritten_copies;
     request.is_partial = !a.services.is_empty() && !a.prune;
     request.commit = history::commit(files.directory());
     request.copies = packed.iter().filter_map(|it| it.copy.clone()).collect();

@@ -151,7 +151,8 @@ async fn take_back(
                 projects::alter(spec, |spec| spec.scale_like(&earlier))?;
                 Ok(services::roll_back(spec, &found.earlier, Some(to))?)
             };
-            services::change(client, name, true, back).await?.1.version
+            let intent = pb::UpdateServiceRequest { rollback: true, is_automatic: true, ..Default::default() };
+            services::change_as(client, name, &intent, back).await?.1.version
         }
     };
     if now.next_run_ms == 0 {

@@ -24,7 +24,7 @@ use crate::{Labels, id, swarm::spelling};
 pub(super) type Spec = ServiceSpec<String>;
 
 /// The image as the stack file names it. Only `docker stack deploy` and `shoal stack deploy` set this label.
-pub(super) const STACK_IMAGE_LABEL: &str = "com.docker.stack.image";
+pub(super) const STACK_IMAGE_LABEL: &str = shoal_common::label::STACK_IMAGE;
 
 /// Reads `sent` on top of `present`, which has the defaults for a new service. `minor` is the client's minor API version.
 pub(super) fn spec(sent: &Object, present: &Spec, minor: u16) -> Result<Spec, Invalid> {

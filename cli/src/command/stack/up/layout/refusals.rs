@@ -44,36 +44,17 @@ impl Layout<'_> {
         Err(Invalid::because("service", &spec.name, why))
     }
 
-    /// Refuses a new volume where the deployed service has sent files that this machine lacks, or the volume of a path that the
-    /// project no longer has. The user may have moved the directory, or the project's file.
+    /// Refuses a new volume where the deployed service has sent files that this machine lacks.
     pub(super) fn refuse_replacement(&self, path: &Path, spec: &Spec, target: &str) -> Result<(), Invalid> {
-        let had = self.deployed.mount_at(spec, target);
         let is_new = self.places[path].volume().is_some_and(|name| !self.deployed.volumes().contains(name));
-        let Some(had) = had.filter(|_| is_new) else { return Ok(()) };
-        let local = &self.locals[path];
-        // With the key, the user has asked for another volume for the same path.
-        let is_given_up = |name: &str| {
-            self.deployed.as_sent.contains(name)
-                || (local.send.is_some() && self.existing(path, local).is_ok_and(|it| it.as_deref() == Some(name)))
-        };
-        let is_left = |name: &&str| {
-            self.names.is_of_path(name)
-                && !is_given_up(name)
-                && self.places.values().all(|it| it.volume() != Some(name))
-        };
-        let why = match had.kept_source().filter(is_left) {
-            Some(volume) => format!(
-                "{} would be a new volume, and its data at {target} is in {volume}. To keep that, write the path as before, or \
-                 mount that volume by its name. To start without it, first run 'shoal service rm {}'",
-                self.shown(path),
-                spec.name
-            ),
-            None if had.sent().is_some() && self.locals[path].found() == Found::Nothing => format!(
-                "{} does not exist, so it would lose its files at {target}: create it, or correct the path",
-                self.shown(path)
-            ),
-            None => return Ok(()),
-        };
+        let was_sent = self.deployed.mount_at(spec, target).is_some_and(|had| had.sent().is_some());
+        if !(is_new && was_sent && self.locals[path].found() == Found::Nothing) {
+            return Ok(());
+        }
+        let why = format!(
+            "{} does not exist, so it would lose its files at {target}: create it, or correct the path",
+            self.shown(path)
+        );
         Err(Invalid::because("service", &spec.name, why))
     }
 }

@@ -363,12 +363,7 @@ fn no_copy_is_hidden_in_silence() {
 }
 
 #[test]
-fn neither_another_spelling_nor_a_missing_directory_gives_a_service_an_empty_volume() {
-    let mut project = Project::new();
-    project.up(&[COPY]).unwrap();
-    project.directory = "/home/ana/shop/deploy";
-    assert!(project.up(&[("copy", "volumes: ['../data:/d']")]).unwrap_err().contains("is in shop_dir-data."));
-
+fn a_missing_directory_gives_no_service_an_empty_volume() {
     let mut project = Project { has: vec![("data", Found::Directory)], ..Project::new() };
     let first = project.up(&[COPY]).unwrap();
     project.has.clear();
@@ -452,15 +447,14 @@ fn a_volume_that_takes_no_files_names_one_that_has_not_arrived() {
 #[test]
 fn only_a_copy_that_has_just_its_upload_may_be_left() {
     for (is_as_sent, service, expected) in [
-        (false, READER, Some("copy /d=copy-data/content")),
-        (true, READER, Some("copy /d=sent")),
-        (false, ("copy", "volumes: ['./moved:/d']"), None),
-        (true, ("copy", "volumes: ['./moved:/d']"), Some("copy /d=copy-moved/content")),
+        (false, READER, "copy /d=copy-data/content"),
+        (true, READER, "copy /d=sent"),
+        (true, ("copy", "volumes: ['./moved:/d']"), "copy /d=copy-moved/content"),
     ] {
         let mut project =
             Project { has: vec![("data", Found::Directory), ("moved", Found::Directory)], ..Project::new() };
         project.up(&[COPY]).unwrap();
         project.cluster.as_sent.extend(is_as_sent.then(|| "shop_copy-data".to_owned()));
-        assert_eq!(project.up(&[service]).ok().map(|it| it.concat()).as_deref(), expected);
+        assert_eq!(project.up(&[service]).unwrap(), [expected]);
     }
 }
