@@ -174,6 +174,10 @@ pub struct SlotData {
     /// The paths to which the exceptions of a [`SwarmSlot`] do not apply.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub keep: BTreeSet<TaskPath>,
+    /// The paths whose volumes a release gives to a new image, each with the last image that had it. The host checks that
+    /// they hide nothing of the new one.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub earlier_images: BTreeMap<TaskPath, String>,
 }
 
 impl SlotData {

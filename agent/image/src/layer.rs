@@ -3,6 +3,7 @@
 
 pub(crate) mod bounds;
 pub mod implied;
+pub mod listing;
 mod pack;
 mod tree;
 

@@ -222,6 +222,12 @@ impl Images {
         self.0.dir.join("layers")
     }
 
+    /// The files that the image has below a directory.
+    pub fn files_below(&self, image: &Image, directory: &Path) -> io::Result<layer::listing::Listing> {
+        let layers = Vec::from_iter(image.layers.iter().map(|layer| self.layers_dir().join(layer)));
+        layer::listing::below(&layers, directory, self.ids())
+    }
+
     /// A directory that is deleted when it is dropped.
     pub(crate) fn tmp(&self) -> Result<tempfile::TempDir, Error> {
         let dir = self.0.dir.join("tmp");

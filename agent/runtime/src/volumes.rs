@@ -7,6 +7,7 @@
 mod backing;
 mod disk;
 mod fill;
+mod hidden;
 mod search;
 pub(crate) mod sent;
 pub(crate) mod subpath;
@@ -32,6 +33,7 @@ use crate::{Error, container::record::now_ms};
 pub(crate) use backing::{attach, mount_shared, try_mount, unmount_shared};
 pub(crate) use disk::lacks_disk;
 pub(crate) use fill::{copy_aside, fill};
+pub(crate) use hidden::first_hidden;
 pub(crate) use search::{search, search_top};
 pub(crate) use shoal_image::layer::pack_volume as export;
 pub(crate) use written::{Filled, is_written};

@@ -93,6 +93,7 @@ impl Preparations {
         let mut config = config::task(id, &filled, self.host.kernel().netns_path(Ns::Task(id)), &HostFiles::default());
         socket::choose(&mut config).await;
         volumes::check_directories(&mut config, &task.container, &task.directories).await?;
+        volumes::check_new_image(self.host.runtime(), task).await?;
         self.files.check(id, &config.spec, &Some(template::facts_of(id, task, node))).await?;
         self.host.runtime().check(config).await.map_err(|error| chain(&error))?;
         self.check_ports(task, &assignment).await

@@ -5,10 +5,12 @@
 
 use shoal_common::{
     WorkloadId,
-    assignment::Assignment,
+    assignment::{Assignment, TaskAssignment},
     chain,
     data::VolumeInstances,
-    service::{ContainerSpec, Mount},
+    service::{ContainerSpec, Mount, VolumeName},
+    setting::{DISPOSABLE, KEEP},
+    unnamed::Holds,
 };
 use shoal_runtime::{ContainerConfig, MountSource, Runtime};
 use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
@@ -29,11 +31,35 @@ pub(super) async fn check_data(
 ) -> Result<(), String> {
     if let Some(task) = assignment.tasks.get(&id) {
         check_instances(runtime, &task.instances).await?;
+        check_new_image(runtime, task).await?;
     }
     match Assigned::find(assignment, id).zip(assignment.tasks.get(&task_of(assignment, id))) {
         Some((assigned, task)) => check_directories(config, assigned.spec(), &task.directories).await,
         None => Ok(()),
     }
+}
+
+/// Fails if a volume without a name would keep the task on the files of an earlier image.
+pub(super) async fn check_new_image(runtime: &Runtime, task: &TaskAssignment) -> Result<(), String> {
+    for (at, old) in &task.data.earlier_images {
+        let Some(volume) = task.data.unnamed.get(at).map(VolumeName::as_str) else { continue };
+        let hidden = match runtime.search_volume(volume).await.map_err(|error| chain(&error))? {
+            Holds::Database | Holds::Sqlite | Holds::Dump => continue,
+            // The managers refuse this, unless the release has come before their host's first report.
+            Holds::Files if task.data.swarm.is_some() => "may have the code of the old image".to_owned(),
+            Holds::Files | Holds::Unknown => {
+                let found = runtime.hidden_by(volume, Path::new(at.path()), [old, &task.container.image]).await;
+                let Some(path) = found.map_err(|error| chain(&error))? else { continue };
+                format!("hides {}, which the new image has changed", path.display())
+            }
+        };
+        let (keep, disposable) = (KEEP.key(), DISPOSABLE.key());
+        return Err(format!(
+            "its volume at {at} {hidden}; 'shoal up -V' or '{disposable}: [{at}]' gives it the new image's \
+             files, and '{keep}: [{at}]' keeps the volume's"
+        ));
+    }
+    Ok(())
 }
 
 /// Fails if a volume is missing, or is not the instance that the slot used before.

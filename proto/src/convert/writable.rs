@@ -49,9 +49,11 @@ impl TryFrom<pb::SlotData> for SlotData {
 
     fn try_from(data: pb::SlotData) -> Result<Self, Invalid> {
         let unnamed = data.unnamed.iter().map(|(at, name)| Ok((parsed("unnamed", at)?, parsed("unnamed", name)?)));
+        let images = data.earlier_images.into_iter().map(|(at, image)| Ok((parsed("earlier_images", &at)?, image)));
         let disk = |point: String| if point.is_empty() { Disk::Network } else { Disk::MountedAt(point) };
         Ok(Self {
             discards_unnamed: data.discards_unnamed,
+            earlier_images: images.collect::<Result<_, Invalid>>()?,
             swarm: SwarmSlot::ALL.into_iter().find(|it| it.as_str() == data.swarm),
             keep: data.keep.iter().map(|at| parsed("keep", at)).collect::<Result<_, _>>()?,
             unnamed: unnamed.collect::<Result<_, Invalid>>()?,
@@ -62,13 +64,14 @@ impl TryFrom<pb::SlotData> for SlotData {
 }
 
 impl From<&SlotData> for pb::SlotData {
-    fn from(SlotData { discards_unnamed, unnamed, disks, to_restore, swarm, keep }: &SlotData) -> Self {
+    fn from(SlotData { discards_unnamed, unnamed, disks, to_restore, swarm, keep, earlier_images }: &SlotData) -> Self {
         let point = |disk: &Disk| match disk {
             Disk::MountedAt(point) => point.clone(),
             Disk::Network => String::new(),
         };
         Self {
             discards_unnamed: *discards_unnamed,
+            earlier_images: earlier_images.iter().map(|(at, image)| (at.to_string(), image.clone())).collect(),
             swarm: swarm.map(SwarmSlot::as_str).unwrap_or_default().to_owned(),
             keep: keep.iter().map(ToString::to_string).collect(),
             unnamed: unnamed.iter().map(|(at, name)| (at.to_string(), name.to_string())).collect(),

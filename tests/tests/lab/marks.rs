@@ -248,7 +248,14 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
                  shoal image import -c 'VOLUME /code' {declares} app.tar app:{release}"
             );
             lab.hosts().try_for_each(|host| sh(lab, host, &image).map(drop))?;
-            sh(lab, "m1", &format!("RELEASE={release} shoal up -p shop --resolve-image never"))?;
+            let up = format!("RELEASE={release} shoal up -p shop --resolve-image never");
+            if release == 3 {
+                let (said, remedy) = (sh(lab, "m1", &format!("! {up}"))?, "x-shoal-keep: [/app]");
+                ensure!(said.contains("hides /app/version") && said.contains(remedy), "{said}");
+                ensure!(read("/code/version")? == "2\n");
+                fs::write(lab.dir("m1")?.join("compose.yaml"), format!("{APP}    {remedy}\n"))?;
+            }
+            sh(lab, "m1", &up)?;
             // The first task writes to /state only as it ends, beside its successor. That one then makes way for the data.
             let state = ["", "1\n", "1\n2\n"][release - 1];
             eventually("the task has its slot's data", SETTLE_TIMEOUT, || {
@@ -258,6 +265,9 @@ fn only_what_a_program_has_written_outlasts_its_image() -> anyhow::Result<()> {
             })?;
             if release == 2 {
                 sh(lab, "m1", "shoal exec shop_app.1 touch /app/pid")?;
+                eventually("it is claimed", SETTLE_TIMEOUT, || {
+                    sh(lab, "m1", "shoal volume claims | grep shop_app.1-app")
+                })?;
             }
         }
         sh(lab, "m1", "shoal exec shop_app.1 test -e /app/pid")?;

@@ -70,6 +70,19 @@ impl Runtime {
         blocking("search a directory", move || Ok(volumes::search_top(&path))).await
     }
 
+    /// A file below `at` that the new image has changed, and that this volume would hide. If the old image is gone, every
+    /// file counts as changed.
+    pub async fn hidden_by(&self, volume: &str, at: &Path, [old, new]: [&str; 2]) -> Result<Option<PathBuf>, Error> {
+        let (images, volume, at) = (self.0.images.clone(), self.volumes_dir().join(volume), at.to_owned());
+        let (old, new) = (images.inspect(old).ok(), images.inspect(new)?);
+        blocking("compare a volume with an image", move || {
+            let old = old.and_then(|old| images.files_below(&old, &at).ok()).unwrap_or_default();
+            let found = images.files_below(&new, &at).and_then(|new| volumes::first_hidden(&volume, &at, &old, &new));
+            found.map_err(Error::file("compare an image with", &volume))
+        })
+        .await
+    }
+
     /// Turns the container's own volume at this path into the volume with the first of `names` that is free.
     /// If named volumes are on another file system, that has to wait for the container's end.
     pub async fn keep_own_volume(

@@ -4,12 +4,13 @@ use shoal_common::{
     Level, NodeId,
     data::SlotName,
     directory::DataKind,
-    service::{Mode, Mount, MountSource, ServiceSpec, UpdateOrder},
+    service::{Mode, Mount, MountSource, ServiceSpec, UpdateOrder, UpdateState},
     setting::KEEP,
     task::Slot,
     unnamed::{self, Holds, SwarmSlot, TaskPath},
     writable::{Disk, Fate, MountKind, SlotData, WritableMount},
 };
+use std::collections::BTreeMap;
 
 use super::{Claim, Data, Service, State, Task};
 
@@ -164,6 +165,31 @@ impl State {
             && !self.claims_of_service(&spec.name).any(is_claimed_here)
     }
 
+    /// See [`SlotData::earlier_images`]. Nothing holds back a rollback, or a slot that returns to its last good version.
+    fn earlier_images(&self, service: &Service, task: &Task) -> BTreeMap<TaskPath, String> {
+        let has_rolled_back = service.update.as_ref().is_some_and(|update| match update.state {
+            UpdateState::RollbackStarted | UpdateState::RollbackPaused | UpdateState::RollbackCompleted => true,
+            UpdateState::Updating | UpdateState::Paused | UpdateState::Completed => false,
+        });
+        let release = service.owner.as_ref().and_then(|owner| self.deploys.get(&owner.stack)?.releases.last());
+        if has_rolled_back
+            || release.is_some_and(|it| it.restores.is_some())
+            || task.spec_version != service.spec_version
+        {
+            return BTreeMap::new();
+        }
+        let is_open = |at: &TaskPath| {
+            at.sidecar.is_none()
+                && at.is_kept_in(&task.spec.container)
+                && KEEP.paths(&service.spec.labels).all(|it| it != *at)
+        };
+        let used =
+            self.unnamed_claims(task.slot_name()).filter_map(|(at, claim, _)| Some((at, claim.last_use.as_ref()?)));
+        used.filter(|(at, last)| last.image != task.spec.container.image && !last.holds.is_database() && is_open(at))
+            .map(|(at, last)| (at, last.image.clone()))
+            .collect()
+    }
+
     /// What the node must know of the data of the task's slot.
     pub(crate) fn slot_data(&self, task: &Task, node: NodeId) -> SlotData {
         let Some(service) = self.services.get(&task.service) else { return task.data.clone() };
@@ -182,6 +208,7 @@ impl State {
         }
         let here = self.unnamed_claims(task.slot_name()).filter(|(.., data)| data.node == node);
         data.unnamed = here.filter_map(|(at, _, data)| Some((at, data.storage.volume()?.clone()))).collect();
+        data.earlier_images = self.earlier_images(service, task);
         let claimed = self.claims_of_task(task).filter_map(|(claim, data)| Some((&claim.source, data.disk.clone()?)));
         data.disks = claimed.map(|(source, point)| (source.clone(), Disk::MountedAt(point))).collect();
         let shared = task.spec.mounts().filter(|mount| self.needs_network_disk(node, &service.spec, mount));

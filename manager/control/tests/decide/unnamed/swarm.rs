@@ -163,3 +163,33 @@ fn a_new_image_needs_a_decision_unless_the_volume_has_a_database() {
         }
     }
 }
+
+#[test]
+fn the_host_compares_the_images_of_a_release_but_not_those_of_a_rollback() {
+    for (holds, is_kept, is_compared) in
+        [(Holds::Files, false, true), (Holds::Files, true, false), (Holds::Database, false, false)]
+    {
+        let mut lab = Lab::new(1);
+        let db = deploy(&mut lab, None, |_| {});
+        lab.settle();
+        let old = only(&lab, db);
+        finds(&mut lab, old.id, holds);
+        deploy(&mut lab, None, |spec| {
+            spec.container.image = "new".to_owned();
+            spec.labels.extend(is_kept.then(|| (KEEP.key().to_owned(), "/data".to_owned())));
+        });
+        lab.lead();
+        let prepared = lab.state.preparations[&(db, old.slot)].assigned.task.as_ref();
+        let earlier = prepared.and_then(|task| task.data.earlier_images.get(&at()));
+        assert_eq!(earlier, is_compared.then_some(&old.spec.container.image));
+        lab.settle_in_time();
+        let new = only(&lab, db);
+        assert_eq!(new.data.earlier_images.contains_key(&at()), is_compared);
+        finds(&mut lab, new.id, holds);
+
+        let (version, spec) = (lab.service(db).version, Box::new(lab.service(db).earlier[0].spec.clone()));
+        lab.propose(Command::UpdateService { service: db, version, spec, rollback: true }).unwrap();
+        lab.settle_in_time();
+        assert!(only(&lab, db).id > new.id && only(&lab, db).data.earlier_images.is_empty());
+    }
+}

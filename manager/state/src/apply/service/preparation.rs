@@ -29,9 +29,11 @@ impl State {
         let slot = (task.service, task.slot);
         let Some(service) = self.services.get(&task.service) else { return false };
         let Some((spec, host)) = service.spec_at(spec_version).zip(self.nodes.get(&node)) else { return false };
-        let needs_task = spec.needs_more_than_images() || self.never_pulls(service);
+        let mut next = self.pending_task(entry, service, (spec_version, spec), task.slot);
+        // Claims have no images below level 9.
+        next.data = Some(self.slot_data(&next, node)).filter(|it| !it.earlier_images.is_empty()).unwrap_or_default();
+        let needs_task = spec.needs_more_than_images() || self.never_pulls(service) || !next.data.is_empty();
         let next = (self.level >= migration::PREPARES_TASKS && needs_task).then(|| {
-            let mut next = self.pending_task(entry, service, (spec_version, spec), task.slot);
             next.ports = fixed_ports(&next);
             // The old task may hold devices that the new one gets. The host cannot check those.
             next.given = self.choose(host, &spec.generic, &[]).unwrap_or_default();
