@@ -12,13 +12,22 @@ use shoal_rt::clock::now;
 use std::{fs::File, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::Path, time::Duration};
 use tonic::Status;
 
-use crate::{failure::Failure, out};
+use crate::{
+    failure::{Exit, Failure},
+    out,
+};
 
 const EVENTS_SINCE: Duration = Duration::from_secs(3600);
 const MAX_EVENTS: usize = 5000;
 
 pub(super) async fn run(client: &Client, a: &Support) -> Result<(), Failure> {
-    let findings = super::doctor::examine(client).await?;
+    let findings = match super::doctor::examine(client).await {
+        // A manager that refuses users still describes its host.
+        Err(refusal) if refusal.exit == Exit::Conflict => {
+            pb::ListFindingsReply { unexamined: vec![refusal.message], ..Default::default() }
+        }
+        findings => findings?,
+    };
     let (host, overview, nodes, events) = tokio::join!(host(client), overview(client), nodes(client), events(client));
     // A failed call is recorded in the bundle, because that is when a bundle is needed most.
     let part = |part: Result<Value, Status>| part.unwrap_or_else(|status| json!({ "Error": status.message() }));
