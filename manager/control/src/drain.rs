@@ -48,11 +48,13 @@ fn may_wait(state: &State, node: &Node, task: &Task) -> bool {
 }
 
 /// Whether a task that is to move shares a network with this one. Its successor has to answer before it ends, and may not be
-/// able to without this task.
+/// able to without this task. A job that finishes where it is counts too.
 pub(crate) fn is_needed(state: &State, node: &Node, task: &Task) -> bool {
     let moves =
         |other: &Task| other.is_serving() && is_lasting_replica(state, other) && tie(state, node, other).is_none();
-    task.has_run() && neighbours(state, node.id, task).any(moves)
+    let finishes =
+        |other: &Task| other.is_live() && state.services.get(&other.service).is_some_and(|it| it.spec.starts_once());
+    task.has_run() && neighbours(state, node.id, task).any(|other| moves(other) || finishes(other))
 }
 
 /// The tasks of the node that share a network with this one, which may be among them.

@@ -10,6 +10,8 @@ use crate::{Manager, schedule};
 
 /// The pause between two scans of all services, however often the state changes.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The pause between two checks of a run that waits for the last one. The silence of a host lasts without a change of the state.
+const OVERDUE_PAUSE: Duration = Duration::from_secs(30);
 
 pub(super) async fn run(manager: Manager) {
     drive(manager, PAUSE, decide).await;
@@ -28,6 +30,8 @@ fn decide(state: &State, now: Timestamp) -> Decision {
             commands.push(Command::RemoveService { service: service.id });
         } else if shoal_control::may_run_again(service, state, now) {
             commands.push(Command::RunJob { service: service.id, due: now });
+        } else {
+            next = next.into_iter().chain([now + OVERDUE_PAUSE]).min();
         }
     }
     Decision { commands, wake_at: next }

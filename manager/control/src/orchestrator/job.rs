@@ -1,14 +1,20 @@
 //! Jobs: their tasks run until they are complete, a limited number at a time.
 
-use shoal_common::{Timestamp, service::Mode, task::Slot};
+use shoal_common::{
+    Timestamp,
+    service::{Mode, ReplaceAfter},
+    task::Slot,
+};
 use shoal_state::{Service, State, Task, TaskChange};
 
+use super::silence::RESTART_TIMEOUT;
 use crate::{
     board::TaskView,
     draft::Draft,
     history::SlotHistory,
     restart::{CRASHES_FREE, Replace, when_to_replace},
     scheduler::filter,
+    slot_data::is_claimed_on,
 };
 
 /// How many more tasks the service may have now. Only a job has a limit.
@@ -40,9 +46,21 @@ pub fn may_run_again(service: &Service, state: &State, now: Timestamp) -> bool {
     let live =
         || state.tasks_of_service(service.id).filter(|task| task.is_live() && !is_cut_off(&TaskView::of(state, task)));
     let is_unplaced = |task: &Task| task.node.is_none() && !task.status.message.is_empty();
-    let is_unknown = |task: &Task| service.spec.starts_once() && state.silent_node(task).is_some();
+    let is_unknown = |task: &Task| service.spec.starts_once() && is_written_off(service, task, state, now);
     let is_stuck = live().next().is_some() && live().all(|task| is_unplaced(task) || is_unknown(task));
     is_stuck || are_slots_over(service, state, now, keeps_failing)
+}
+
+/// Whether the task's host has been silent for longer than a restart of its daemon, and another host can take the next run. That
+/// run ends this task if its host returns.
+fn is_written_off(service: &Service, task: &Task, state: &State, now: Timestamp) -> bool {
+    let patience = match service.spec.placement.replace_after {
+        Some(ReplaceAfter::Never) => return false,
+        Some(ReplaceAfter::Silence(time)) => time.max(RESTART_TIMEOUT),
+        None => RESTART_TIMEOUT,
+    };
+    state.silent_node(task).is_some_and(|node| now.since(node.liveness_since) >= patience)
+        && !is_claimed_on(task.node, service, task.slot, state)
 }
 
 fn keeps_failing(history: &SlotHistory<'_, '_>) -> bool {

@@ -106,6 +106,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
                     format!("{STARTS_ONCE}; if the host is lost, 'shoal node rm {host}' fails the task"),
                 )
             }
+            // The move is refused, so that no server stops and then waits for this task.
+            Some(Cause::DataMoves(_)) if is_only_start(&task) => self.block(task, cause, STARTS_ONCE.to_owned()),
             _ if is_only_start(&task) => {
                 self.draft.explain(task.task.id, false, || stays(task, cause, STARTS_ONCE));
                 Standing::Moving

@@ -249,9 +249,31 @@ fn a_scheduled_run_on_a_silent_host_does_not_block_the_next() {
     let (mut lab, job, task, host) = migration(ONE, Some("* * * * *"));
     assert!(!may_run_again(lab.service(job), &lab.state, lab.now));
     lab.liveness(host, Liveness::Down);
-    lab.settle_in_time();
+    lab.settle();
+    assert!(!may_run_again(lab.service(job), &lab.state, lab.now), "its daemon may be restarting");
+    lab.pass(Duration::from_secs(60));
     assert!(ids(&lab, job) == [task] && may_run_again(lab.service(job), &lab.state, lab.now));
     lab.propose(Command::RunJob { service: job, due: lab.now }).unwrap();
     lab.settle_in_time();
     assert!(lab.running(job).iter().any(|it| it.id != task));
+}
+
+#[test]
+fn a_drain_stops_the_database_only_after_its_migration() {
+    let mut lab = Lab::new(1);
+    let network = lab.network("back", "10.1.0.0/24");
+    let db = lab.create("db", 1, |spec| {
+        (spec.networks, spec.container.mounts) = (vec![network.clone()], vec![crate::data::mount("rows")]);
+    });
+    let job = lab.create("job", 1, |spec| {
+        (spec.networks, spec.job, spec.restart.condition) =
+            (vec![network], Some(Job::default()), RestartCondition::None);
+    });
+    lab.settle();
+    lab.drain(1, false);
+    lab.settle_in_time();
+    assert_eq!((lab.running(db).len(), lab.running(job).len()), (1, 1));
+    lab.report(lab.running(job)[0].id, TaskState::Complete);
+    lab.settle_in_time();
+    assert_eq!(lab.running(db).len(), 0);
 }

@@ -234,8 +234,9 @@ async fn start_one(
 ) -> Result<(), Failure> {
     let start = |spec: &mut pb::ServiceSpec, found: &pb::Service| {
         // A changed secret has begun to replace the tasks already.
+        let starts_once = runs_once(spec) && spec.restart.as_ref().is_some_and(|it| it.condition == "none");
         let needs_force =
-            !projects::is_stopped(spec) || runs_once(spec) || (found.has_completed_before && spec.job.is_none());
+            !projects::is_stopped(spec) || starts_once || (found.has_completed_before && spec.job.is_none());
         spec.forced += u64::from(needs_force && versions.get(&found.id) == Some(&found.spec_version));
         projects::alter(spec, ServiceSpec::start)?;
         edited.put_into(spec);

@@ -108,7 +108,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             }
             Replace::Never if restart::is_complete(self.service, &last) => return Some(Standing::Settled),
             Replace::Never => {
-                return Some(self.block(last, None, "its restart policy allows no further attempt".to_owned()));
+                let again = format!("; 'shoal service update --force {}' runs the job again", self.service.spec.name);
+                let again = if self.service.spec.job.is_some() { &again } else { "" };
+                return Some(self.block(last, None, format!("its restart policy allows no further attempt{again}")));
             }
         }
         let is_returning =
