@@ -34,8 +34,10 @@ const PAUSE_FACTOR: u32 = 200;
 
 /// A search on a network file system may never return.
 const HUNG_AFTER: Duration = Duration::from_secs(2);
-/// For this long after a container's start, its named volumes and directories are searched again for a database.
+/// Most programs create their database within this time after their start.
 const CREATES_DATABASE_WITHIN: Duration = Duration::from_secs(600);
+/// The pause between two later searches for one. Redis may write its first dump after an hour.
+const LATE_PAUSE: Duration = Duration::from_secs(300);
 
 /// An examination is valid as long as this stays the same.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,10 +63,11 @@ impl Stage {
         Some(Self { since_ms, has_ended, keeps: task.map(keeps_unnamed), to_restore })
     }
 
-    /// Whether the program may be about to create a database in one of these mounts.
-    pub(super) fn may_create_database(self, mounts: &[WritableMount]) -> bool {
-        clock::now().since(Timestamp(self.since_ms)) < CREATES_DATABASE_WITHIN
-            && mounts.iter().any(|mount| mount.holds == Some(Holds::Files))
+    /// For mounts in which the program may still create a database: how long their examination counts as having taken.
+    pub(super) fn awaits_database(self, mounts: &[WritableMount], took: Duration) -> Option<Duration> {
+        let is_young = clock::now().since(Timestamp(self.since_ms)) < CREATES_DATABASE_WITHIN;
+        let took = if is_young { took } else { took.max(LATE_PAUSE / PAUSE_FACTOR) };
+        mounts.iter().any(|mount| mount.holds == Some(Holds::Files)).then_some(took)
     }
 }
 
@@ -123,22 +126,26 @@ pub(super) async fn describe(
     let volumes = Arc::clone(&known);
     let mut mounts = Mounts::with(move |table| described(&made, sidecar, &volumes, table)).await?;
     for mount in &mut mounts {
-        mount.holds = search(runtime, mount, &known).await.transpose().map_err(|error| chain(&error))?;
+        mount.holds = search(runtime, &containers::id(id), mount, &known).await.map_err(|error| chain(&error))?;
     }
     Ok(mounts)
 }
 
 /// Only a volume without a name is searched whole, because only its fate depends on what it holds.
-async fn search(runtime: &Runtime, mount: &WritableMount, known: &Volumes) -> Option<Result<Holds, Error>> {
+async fn search(runtime: &Runtime, id: &str, mount: &WritableMount, known: &Volumes) -> Result<Option<Holds>, Error> {
     let volume = mount.volume.as_ref().map(VolumeName::as_str);
-    match mount.behind {
-        MountKind::Unnamed => Some(runtime.search_volume(volume?).await),
-        MountKind::Volume | MountKind::Device | MountKind::Directory | MountKind::Network => {
-            let is_path = |name: &str| known.get(name).and_then(|it| it.backing.as_ref()).is_some_and(Backing::is_path);
-            let place = volume.filter(|name| !is_path(name)).or(mount.source.as_deref())?;
-            Some(timeout(HUNG_AFTER, runtime.search_top(place)).await.unwrap_or(Ok(Holds::Unknown)))
+    let backing = volume.and_then(|name| known.get(name)?.backing.as_ref());
+    let top = async {
+        match mount.source.as_deref().or(volume) {
+            Some(place) if backing.is_none_or(Backing::is_path) => runtime.search_top(place).await.map(Some),
+            Some(_) | None => runtime.search_top_inside(id, Path::new(mount.at.path())).await,
         }
-        MountKind::System | MountKind::Memory => None,
+    };
+    match (mount.behind, volume) {
+        (MountKind::Unnamed, Some(volume)) => runtime.search_volume(volume).await.map(Some),
+        (MountKind::Volume | MountKind::Device | MountKind::Directory, _) => top.await,
+        (MountKind::Network, _) => timeout(HUNG_AFTER, top).await.unwrap_or(Ok(Some(Holds::Unknown))),
+        (MountKind::Unnamed | MountKind::System | MountKind::Memory, _) => Ok(None),
     }
 }
 

@@ -275,9 +275,10 @@ impl Tasks {
                 mount.behind == MountKind::Unnamed
                     && !matches!(mount.holds, None | Some(Holds::Sqlite | Holds::Database))
             };
-            let may_change = stage.may_create_database(&found)
-                || (of_slot.is_some_and(|it| it.depend_on_content()) && found.iter().any(is_open));
-            Ok((found, (is_unchanged || may_change).then(|| now.elapsed())))
+            let may_change = of_slot.is_some_and(|it| it.depend_on_content()) && found.iter().any(is_open);
+            let took = now.elapsed();
+            let again = (is_unchanged || may_change).then_some(took).or(stage.awaits_database(&found, took));
+            Ok((found, again))
         };
         self.begin(id, Activity::new("examining its volumes"), async move { Outcome::Examined(stage, examined.await) });
         true

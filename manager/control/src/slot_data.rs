@@ -16,10 +16,11 @@ use shoal_common::{
     data::SlotName,
     service::{Mount, MountSource, ServiceSpec},
     task::Slot,
+    unnamed::Holds,
 };
 use shoal_state::{Data, Service, State, Task};
 
-use crate::{history::SlotHistory, unnamed};
+use crate::unnamed;
 
 fn claimed<'s>(spec: &'s ServiceSpec, slot: Slot, state: &'s State) -> impl Iterator<Item = &'s Data> {
     state.data_of(SlotName { service: spec.name.clone(), slot }, spec)
@@ -56,11 +57,18 @@ pub(crate) fn starts_first(service: &Service, task: &Task, state: &State) -> boo
 }
 
 /// Whether the newest version brings another image to a database of the slot, which the last good one may then misread.
-pub(crate) fn may_convert_database(service: &Service, history: &SlotHistory<'_, '_>, state: &State) -> bool {
-    let images = |spec: &ServiceSpec| Vec::from_iter(spec.containers().map(|it| it.image.clone()));
-    let good = service.spec_at(state.good_version(service, history.slot()));
-    history.tasks().iter().any(|view| view.task.has_database())
-        && good.is_some_and(|good| images(good) != images(&service.spec))
+pub(crate) fn may_convert_database<'t>(
+    service: &Service,
+    slot: Slot,
+    tasks: impl Iterator<Item = &'t Task>,
+    state: &State,
+) -> bool {
+    let Some(good) = service.spec_at(state.good_version(service, slot)) else { return false };
+    let mounts = tasks.flat_map(|task| &task.mounts);
+    mounts.filter(|mount| mount.holds.is_some_and(Holds::is_database)).any(|mount| {
+        let [old, new] = [good, &service.spec].map(|spec| spec.container_of(&mount.at).map(|it| &it.image));
+        old != new
+    })
 }
 
 /// Whether the newest version may change the slot's data so that the last good one cannot use it. A writable copy of sent files

@@ -3,6 +3,7 @@
 //! That is a rename, which the container's mount follows, so it works while the container runs. The record names the new
 //! volume first. As long as the container's own directory still exists, the next call finishes the work.
 
+use rustix::fs::OFlags;
 use shoal_common::{name::Labels, unnamed::Holds};
 use std::{
     fs, io,
@@ -14,8 +15,11 @@ use std::{
 
 use super::{Busy, Runtime, blocking, volumes::may_write};
 use crate::{
-    ContainerConfig, Error, Mount,
-    container::record::{Dir, Record},
+    ContainerConfig, ContainerState, Error, Mount,
+    container::{
+        record::{Dir, Record},
+        rootfs::{open_inside, path_of},
+    },
     spec::merge,
     volumes::{self, Filled},
 };
@@ -68,6 +72,15 @@ impl Runtime {
     pub async fn search_top(&self, place: &str) -> Result<Holds, Error> {
         let path = self.volumes_dir().join(place);
         blocking("search a directory", move || Ok(volumes::search_top(&path))).await
+    }
+
+    /// The same for a mount of a running container. A volume with a file system of its own is mounted nowhere else.
+    pub async fn search_top_inside(&self, id: &str, target: &Path) -> Result<Option<Holds>, Error> {
+        let Ok(ContainerState::Running { pid, .. }) = self.status(id).map(|it| it.state) else { return Ok(None) };
+        let (root, target) = (PathBuf::from(format!("/proc/{pid}/root")), target.to_owned());
+        let search =
+            move || open_inside(&root, &target, OFlags::PATH).ok().map(|it| volumes::search_top(&path_of(&it)));
+        blocking("search a volume", move || Ok(search())).await
     }
 
     /// A file below `at` that the new image has changed, and that this volume would hide. If the old image is gone, every

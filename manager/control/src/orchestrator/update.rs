@@ -134,9 +134,10 @@ impl<'u> Update<'u> {
 
     /// Whether the slot keeps the new version once that has started, because it may have converted the slot's data.
     fn stays(&self, history: &SlotHistory<'_, '_>, state: &State) -> bool {
+        let tasks = history.tasks().iter().map(|view| view.task);
         let goes_back = self.status.state.is_rollback() || self.policy.failure_action == FailureAction::Rollback;
         (self.policy.stays_on_data && slot_data::may_convert(self.service, history.slot(), state))
-            || (!goes_back && slot_data::may_convert_database(self.service, history, state))
+            || (!goes_back && slot_data::may_convert_database(self.service, history.slot(), tasks, state))
     }
 
     /// Why a task of the new version counts against it: it has failed, however late, or has not run in time.

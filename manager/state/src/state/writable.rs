@@ -32,10 +32,14 @@ impl Task {
     pub(crate) fn mounts_after(&self, reported: &[WritableMount]) -> Vec<WritableMount> {
         let mut mounts = Vec::from_iter(self.mounts.iter().filter(|mount| mount.source.is_some()).cloned());
         let others = Vec::from_iter(reported.iter().filter(|new| mounts.iter().all(|kept| kept.at != new.at)).cloned());
-        for kept in &mut mounts {
-            kept.holds = reported.iter().find(|new| new.at == kept.at).map_or(kept.holds, |new| new.holds);
-        }
         mounts.extend(others);
+        for mount in mounts.iter_mut().filter(|mount| mount.behind != MountKind::Unnamed) {
+            let holds = |all: &[WritableMount]| all.iter().find(|it| it.at == mount.at).and_then(|it| it.holds);
+            let (new, known) = (holds(reported), holds(&self.mounts));
+            // A later search may have timed out, or have come after the container's end.
+            let database = [new, known].into_iter().flatten().find(|it| it.is_database());
+            mount.holds = database.or(new).or(known);
+        }
         mounts.sort_by(|a, b| a.at.cmp(&b.at));
         mounts
     }

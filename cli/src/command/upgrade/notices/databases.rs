@@ -7,7 +7,9 @@ use shoal_proto::pb;
 use super::Notice;
 
 pub(super) fn notice(services: &[pb::Service]) -> Option<Notice> {
-    let may_have_data = |it: &Mount| !it.read_only && (it.kept_source().is_some() || it.directory().is_some());
+    let may_have_data = |it: &Mount| {
+        !it.read_only && (it.kept_source().is_some() || it.directory().is_some() || it.volume.backing.is_some())
+    };
     let specs = services.iter().filter_map(|it| Spec::try_from(it.spec.clone()?).ok());
     let starts_first = |it: &Spec| [it.update.order, it.rollback.order].contains(&UpdateOrder::StartFirst);
     Notice::new(
