@@ -55,7 +55,7 @@ pub(super) async fn check_new_image(runtime: &Runtime, task: &TaskAssignment) ->
         };
         let (keep, disposable) = (KEEP.key(), DISPOSABLE.key());
         return Err(format!(
-            "its volume at {at} {hidden}; 'shoal up -V' or '{disposable}: [{at}]' gives it the new image's \
+            "its volume at {at} {hidden}; '{disposable}: [{at}]' gives it the new image's \
              files, and '{keep}: [{at}]' keeps the volume's"
         ));
     }

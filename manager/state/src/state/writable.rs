@@ -176,7 +176,9 @@ impl State {
             UpdateState::Updating | UpdateState::Paused | UpdateState::Completed => false,
         });
         let release = service.owner.as_ref().and_then(|owner| self.deploys.get(&owner.stack)?.releases.last());
+        // No deploy waits for the next run of a scheduled job, so nobody would see it fail.
         if has_rolled_back
+            || service.is_scheduled()
             || release.is_some_and(|it| it.restores.is_some())
             || task.spec_version != service.spec_version
         {
