@@ -48,7 +48,7 @@ fn retain_current(
         let mut claims = state.claims_of_slot(SlotName { service: service.spec.name.clone(), slot: *slot });
         let has_abandoned = claims.any(|claim| claim.data.is_none());
         let last = last.get(slot).filter(|_| !has_abandoned);
-        nodes.retain(|id| last.is_none_or(|last| last == id) && state.nodes.get(id).is_some_and(|node| takes_it(node)));
+        nodes.retain(|id| last.is_none_or(|last| last == id) && state.nodes.get(id).is_some_and(takes_it));
         !nodes.is_empty()
     });
 }

@@ -1,7 +1,12 @@
 //! Creates, lists, updates, rebalances and removes services.
 
 use shoal_common::{
-    Invalid, LogIndex, NodeId, docker_socket::DockerSocket, label, service::ServiceSpec, setting, user::Right,
+    Invalid, LogIndex, NodeId,
+    docker_socket::DockerSocket,
+    label,
+    service::{ContainerSpec, ServiceSpec},
+    setting,
+    user::Right,
 };
 use shoal_control::{Intent, Rollback, check_spare_capacity, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
@@ -78,6 +83,7 @@ pub(super) async fn update(
             let id_of = |name: &str| state.find_network(name, Some(manager.node)).map(|network| network.id);
             it.check_fixed_addresses(asked.revision, || Some(present()), id_of)?;
         }
+        completed.iter_mut().filter(|_| asked.rollback).for_each(drop_later_paths);
         let spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
         let rollback = asked.rollback;
         if rollback && asked.revision == 0 {
@@ -95,6 +101,21 @@ pub(super) async fn update(
         return Err(reused(request));
     };
     Ok(pb::UpdateServiceReply { id: id.0, version: version.0, warnings })
+}
+
+/// A rollback sends the mounts of an earlier version with the present labels. Those mounts decide which paths are disposable.
+fn drop_later_paths(spec: &mut pb::ServiceSpec) {
+    let Ok(typed) = ServiceSpec::<String>::try_from(spec.clone()) else { return };
+    for (label, is_disposable) in [(setting::KEEP, false), (setting::DISPOSABLE, true)] {
+        spec.labels.remove(label.key());
+        for at in label.paths(&typed.labels) {
+            let was_disposable =
+                |it: &ContainerSpec| it.mounts.iter().any(|m| at.is_at(&m.target) && m.volume.anywhere);
+            if typed.container_of(&at).is_some_and(|it| was_disposable(it) == is_disposable) {
+                label.add(&mut spec.labels, &at.to_string());
+            }
+        }
+    }
 }
 
 fn intent(asked: &pb::UpdateServiceRequest, service: &Service) -> Intent {

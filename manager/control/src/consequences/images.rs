@@ -19,20 +19,22 @@ pub fn refusals(before: &State, after: &State) -> Option<Invalid> {
         let [old, Some(new)] = sides(&row) else { continue };
         let claims = after.claims_of_service(&new.spec.name).filter(|_| after.has_swarm_slots(new));
         let paths = BTreeSet::from_iter(claims.filter_map(|claim| undecided(claim, old, &new.spec)));
-        found.extend((!paths.is_empty()).then(|| (new.spec.name.clone(), paths)));
+        found.extend((!paths.is_empty()).then_some((&new.spec, paths)));
     }
     let listed = |paths: &BTreeSet<TaskPath>| Vec::from_iter(paths.iter().map(ToString::to_string)).join(",");
-    let ((name, paths), others) = found.split_first()?;
+    let ((spec, paths), others) = found.split_first()?;
+    // The flag replaces the label, so it must repeat the paths that this has.
+    let all_kept = listed(&KEEP.paths(&spec.labels).chain(paths.iter().cloned()).collect());
     let (paths, keep, disposable) = (listed(paths), KEEP.key(), DISPOSABLE.key());
     let others = String::from_iter(
-        others.iter().map(|(name, paths)| format!("; the same holds for {} of {name}", listed(paths))),
+        others.iter().map(|(spec, paths)| format!("; the same holds for {} of {}", listed(paths), spec.name)),
     );
     let why = format!(
         "its image changes, and it has written to {paths}, where it would go on with the old files. If they are data, add \
          '{keep}: [{paths}]' to the service in its file. If the new image shall replace them, add '{disposable}: [{paths}]'. \
-         Each is also a label of the service, as in '--label-add {keep}={paths}' or under deploy.labels{others}"
+         Each is also a label of the service, as in '--label-add {keep}={all_kept}' or under deploy.labels{others}"
     );
-    Some(Invalid::because("service", name, why))
+    Some(Invalid::because("service", &spec.name, why))
 }
 
 /// The path of a claimed volume that this change gives to another image, unless the user or its content decides what to do.
