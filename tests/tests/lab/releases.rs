@@ -179,7 +179,7 @@ fn evidence_counts_until_the_update_has_ended_and_no_visitor_can_forge_it() -> a
         let shop = Shop::open(lab, GUNICORN, HEALTH)?;
         shop.refuses("late", "/", "the pool is exhausted")?;
         shop.refuses("cart", "/cart", "at the old tasks")?;
-        let moved = "sed s/shop.test:80/shop.test:81/ compose.yaml >moved.yaml; RELEASE=one shoal up -f moved.yaml --resolve-image never";
+        let moved = "sed s/shop.test:80/shop.test:81/ compose.yaml >moved.yaml; RELEASE=one COMPOSE_FILE=moved.yaml shoal up --resolve-image never";
         ensure!(shop.sh(moved)?.failure(5)?.contains("https://shop.test/ does not answer"));
         shop.runs("one")?;
         shop.release("two", "/broken")?.0.success()?;

@@ -22,7 +22,7 @@ const PAIR: &str = "
 services:
   app: {image: '127.0.0.1:1/box:1', command: [sh, -c, 'echo hello >/d/page; exec idle'], volumes: ['files:/d'], stop_grace_period: 1s}
   web: {image: '127.0.0.1:1/box:1', command: idle, volumes: ['files:/d:ro'], stop_grace_period: 1s}
-volumes: {files: {external: ${EXTERNAL:-false}}}
+volumes: {files: {external: '${EXTERNAL:-false}'}}
 ";
 const DEPLOY: &str = "shoal stack deploy --resolve-image never -c";
 

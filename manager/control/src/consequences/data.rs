@@ -40,7 +40,7 @@ pub(super) fn check(
     let claims = before.claims_of_service(&old.unwrap_or(new).spec.name);
     let claims = Vec::from_iter(claims.filter_map(|claim| Some((claim, claim.data.as_ref()?))));
     let is_claimed = |mount: &Mount| claims.iter().any(|(claim, _)| Some(&*claim.source) == mount.claimed_source());
-    // A service that was removed has left its claims, and no record of which of them it had mounted last.
+    // A service that was removed below level 9 has left no record of which of its claims it had mounted last.
     let unclaimed = spec.mounts().find(|it| it.claimed_source().is_some() && !is_claimed(it));
     let gets_nothing = new.owner.is_some() && !claims.iter().any(|(claim, data)| is_mounted(claim, data, spec));
     let (mut warnings, mut refused) = (BTreeSet::new(), BTreeMap::new());
@@ -63,9 +63,14 @@ pub(super) fn check(
                     None => left_behind(claim, data, target),
                 }))
             }
+            None if claim.was_written == Some(false) => None,
             None => match unclaimed {
                 Some(mount) => Some(loss(replaced(spec, mount, false, data))),
-                None => gets_nothing.then(|| loss(left_behind(claim, data, target))),
+                None => {
+                    let has_other_data = new.owner.is_some() || spec.mounts().any(is_claimed);
+                    (gets_nothing || (claim.was_written.is_some() && has_other_data))
+                        .then(|| loss(left_behind(claim, data, target)))
+                }
             },
         };
         match loss {

@@ -88,7 +88,7 @@ fn is_meant(mount: &Mount, service: &Service, state: &State) -> bool {
 }
 
 /// Whether both have the same image repository, or the same key in their files.
-fn is_counterpart(a: &Service, b: &Service) -> bool {
+pub(super) fn is_counterpart(a: &Service, b: &Service) -> bool {
     let [a, b] = [a, b].map(|Service { spec, owner, .. }| {
         let image = spec.container.image.parse::<Reference>().ok();
         let key = owner.as_ref().and_then(|it| spec.name.as_str().strip_prefix(it.stack.as_str()));

@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use super::{
     Consequences, Intent,
+    stacks::is_counterpart,
     storage::{gained, is_running, name_of, written_by},
 };
 use crate::unnamed;
@@ -57,6 +58,18 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, intent: &Intent
         let name = &old.spec.name;
         let heirs = added.iter().filter(|new| new.replaces.contains(&old.id));
         found.warnings.extend(heirs.map(|new| taken_over(old, new, before, after)));
+        let has_database = before
+            .claims_of_service(name)
+            .any(|claim| claim.data.is_some() && claim.last_use.as_ref().is_some_and(|it| it.holds.is_database()));
+        let is_renamed = added.iter().any(|new| new.renamed_from.contains(&old.id));
+        let is_left_behind = has_database && !is_renamed && was_in_file(old);
+        if let Some(new) = added.iter().find(|new| is_left_behind && is_counterpart(new, old)) {
+            let why = format!(
+                "it would start without the database that {name} has in a volume without a name. To rename that service, deploy \
+                 with --prune, and change nothing else in it. Otherwise run 'shoal service rm {name}' first"
+            );
+            found.refusals.push(Invalid::because("service", &new.spec.name, why));
+        }
         let is_mounted = |source: &str| {
             let wanted = after.services_of_stack(stack).filter(|it| is_in_file(it));
             wanted.flat_map(|it| it.spec.mounts()).any(|mount| mount.claimed_source() == Some(source))

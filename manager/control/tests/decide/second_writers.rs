@@ -5,7 +5,7 @@ use shoal_common::{
     inventory::Inventory,
     label::STACK,
     service::{Backing, Mode, Mount, RestartCondition, ServiceSpec},
-    setting::SHARES,
+    setting::{GIVES_UP, SHARES},
     task::TaskState,
     unnamed::Holds,
     writable::{MountKind, WritableMount},
@@ -201,4 +201,19 @@ fn a_rename_without_a_file_waits_for_the_end_of_the_old_database() {
     up(&mut with_database(Holds::Database), &[&pg]);
     SHARES.add(&mut pg.labels, "/srv/pg");
     change(&mut with_database(Holds::Database), create(&pg)).unwrap();
+}
+
+#[test]
+fn after_a_down_only_the_data_that_a_service_has_had_last_counts() {
+    let db = |volume| writer("shop_db", "postgres", own(volume));
+    let (mut lab, mut moved) = (Lab::new(1), db("new"));
+    GIVES_UP.add(&mut moved.labels, "old");
+    up(&mut lab, &[&db("old")]);
+    up(&mut lab, &[&moved]);
+    lab.propose(Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
+    lab.settle_in_time();
+    has(&change(&mut lab, deploy(&[&db("old")], false)).unwrap_err(), "'x-shoal-gives-up: [new]'");
+    let mut with_share = db("new");
+    with_share.container.mounts.push(own("another"));
+    change(&mut lab, deploy(&[&with_share], false)).unwrap();
 }

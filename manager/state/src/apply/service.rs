@@ -197,6 +197,7 @@ impl State {
         self.publishing.remove(&id);
         self.return_claims(&service.spec);
         self.trim_claims(&service.spec.name);
+        self.note_last_data(&service.spec);
         self.forget_failures(id);
         self.forget_preparations(id);
         self.forget_proofs(id);

@@ -33,6 +33,9 @@ pub struct Claim {
     /// For a volume without a name, from level 9 on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_use: Option<LastUse>,
+    /// Whether its service wrote to it when that was last removed. `None` before a removal, and below level 9.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub was_written: Option<bool>,
 }
 
 /// What the last task that had a volume without a name has shown. It outlasts the service, like its claim.

@@ -193,3 +193,19 @@ fn the_host_compares_the_images_of_a_release_but_not_those_of_a_rollback() {
         assert!(only(&lab, db).id > new.id && only(&lab, db).data.earlier_images.is_empty());
     }
 }
+
+#[test]
+fn a_database_is_renamed_only_without_other_changes() {
+    for args in [Vec::new(), vec!["-c".to_owned()]] {
+        let (mut lab, db, _) = written(Holds::Database, |_| {});
+        let (before, mut spec) = (lab.state.clone(), lab.service(db).spec.clone());
+        (spec.name, spec.container.args) = ("shop_pg".parse().unwrap(), args.clone());
+        lab.propose(crate::stacks::deploy(&[&spec], true)).unwrap();
+        let refusals = Consequences::of(&before, &lab.state).refusals;
+        assert_eq!(
+            refusals.iter().any(|it| it.reason.contains("without the database")),
+            !args.is_empty(),
+            "{refusals:?}"
+        );
+    }
+}

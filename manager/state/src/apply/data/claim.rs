@@ -1,9 +1,9 @@
 //! How claims begin, move and end.
 
 use shoal_common::{
-    Name, NodeId, TaskId, Timestamp,
+    Level, Name, NodeId, TaskId, Timestamp,
     data::{SlotName, Storage, VolumeInstanceId},
-    service::{Backing, VolumeName},
+    service::{Backing, ServiceSpec, VolumeName},
     unnamed::TaskPath,
 };
 use std::collections::{BTreeMap, BTreeSet};
@@ -196,10 +196,23 @@ impl State {
         self.claims_of_slot(of.clone()).find(|claim| claim.source == source)
     }
 
+    /// Records which data a service has had last, so that the API can tell if its successor would get other data.
+    pub(in crate::apply) fn note_last_data(&mut self, removed: &ServiceSpec) {
+        if self.level < Level::V0_5 {
+            return;
+        }
+        for claim in Vec::from_iter(self.claims_of_service(&removed.name).cloned()) {
+            let writes = removed.mounts().any(|it| !it.read_only && it.claimed_source() == Some(&claim.source));
+            let was_written = Some(claim.counts_for(removed) && (writes || claim.is_unnamed()));
+            self.claims.insert(claim.id, Claim { was_written, ..claim });
+        }
+    }
+
     pub(crate) fn set_claim(&mut self, of: &SlotName, source: &str, data: Option<Data>) {
         let last_use = self.claim_for(of, source).and_then(|claim| claim.last_use.clone()).filter(|_| data.is_some());
         let id = self.claim_for(of, source).map(|claim| claim.id).unwrap_or_else(|| self.next_id());
-        self.claims.insert(id, Claim { id, of: of.clone(), source: source.to_owned(), data, last_use });
+        self.claims
+            .insert(id, Claim { id, of: of.clone(), source: source.to_owned(), data, last_use, was_written: None });
     }
 
     pub(in crate::apply) fn change_claim(&mut self, id: u64, change: impl FnOnce(&Self, &mut Data)) {
