@@ -59,8 +59,9 @@ fn is_written_off(service: &Service, task: &Task, state: &State, now: Timestamp)
         Some(ReplaceAfter::Silence(time)) => time.max(RESTART_TIMEOUT),
         None => RESTART_TIMEOUT,
     };
+    let has_others = matches!(service.spec.mode, Mode::Replicated { replicas: 2.. });
     state.silent_node(task).is_some_and(|node| now.since(node.liveness_since) >= patience)
-        && !is_claimed_on(task.node, service, task.slot, state)
+        && (has_others || !is_claimed_on(task.node, service, task.slot, state))
 }
 
 fn keeps_failing(history: &SlotHistory<'_, '_>) -> bool {

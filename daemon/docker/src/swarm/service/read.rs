@@ -176,15 +176,19 @@ fn generic(reservations: &Object) -> Result<Need, Invalid> {
 }
 
 fn restart(sent: &Object, default: RestartPolicy) -> Result<RestartPolicy, Invalid> {
-    // A job with a policy restarts after a failure. Docker's clients send "any" when their user has not chosen, even for a job.
-    let is_limited = default.condition == RestartCondition::None && sent.exists();
-    let usual = if is_limited { RestartCondition::OnFailure } else { default.condition };
-    Ok(RestartPolicy {
-        condition: sent.parsed("Condition")?.filter(|it| *it != RestartCondition::Any).unwrap_or(usual),
+    let limits = RestartPolicy {
         delay: duration(sent, "Delay")?.unwrap_or(default.delay),
         max_attempts: sent.get("MaxAttempts")?,
         window: duration(sent, "Window")?.unwrap_or(default.window),
-    })
+        ..default
+    };
+    // Docker's clients send "any" and the usual delay when their user has not chosen, even for a job.
+    let condition = match sent.parsed("Condition")?.filter(|it| *it != RestartCondition::Any) {
+        Some(chosen) => chosen,
+        None if default.condition == RestartCondition::None && limits != default => RestartCondition::OnFailure,
+        None => default.condition,
+    };
+    Ok(RestartPolicy { condition, ..limits })
 }
 
 fn placement(sent: &Object, present: &Placement, is_same_image: bool) -> Result<Placement, Invalid> {
