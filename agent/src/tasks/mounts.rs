@@ -32,8 +32,8 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(250), Duration::from_
 /// A pause is at least this many times as long as the examination, which reads the times of all files.
 const PAUSE_FACTOR: u32 = 200;
 
-/// A search on a network file system may never return.
-const HUNG_AFTER: Duration = Duration::from_secs(2);
+/// A search on a hung disk or share never returns. Any other has given up by then.
+const HUNG_AFTER: Duration = Duration::from_secs(6);
 /// Most programs create their database within this time after their start.
 const CREATES_DATABASE_WITHIN: Duration = Duration::from_secs(600);
 /// The pause between two later searches for one. Redis may write its first dump after an hour.
@@ -143,8 +143,9 @@ async fn search(runtime: &Runtime, id: &str, mount: &WritableMount, known: &Volu
     };
     match (mount.behind, volume) {
         (MountKind::Unnamed, Some(volume)) => runtime.search_volume(volume).await.map(Some),
-        (MountKind::Volume | MountKind::Device | MountKind::Directory, _) => top.await,
-        (MountKind::Network, _) => timeout(HUNG_AFTER, top).await.unwrap_or(Ok(Some(Holds::Unknown))),
+        (MountKind::Volume | MountKind::Device | MountKind::Directory | MountKind::Network, _) => {
+            timeout(HUNG_AFTER, top).await.unwrap_or(Ok(Some(Holds::Unknown)))
+        }
         (MountKind::Unnamed | MountKind::System | MountKind::Memory, _) => Ok(None),
     }
 }
