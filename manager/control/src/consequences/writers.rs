@@ -3,6 +3,8 @@
 use shoal_common::{
     Invalid, Name,
     service::{Mode, Mount},
+    setting::GIVES_UP,
+    unnamed::TaskPath,
 };
 use shoal_state::{Service, State, written_by_both};
 use std::collections::BTreeSet;
@@ -58,18 +60,7 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, intent: &Intent
         let name = &old.spec.name;
         let heirs = added.iter().filter(|new| new.replaces.contains(&old.id));
         found.warnings.extend(heirs.map(|new| taken_over(old, new, before, after)));
-        let has_database = before
-            .claims_of_service(name)
-            .any(|claim| claim.data.is_some() && claim.last_use.as_ref().is_some_and(|it| it.holds.is_database()));
-        let is_renamed = added.iter().any(|new| new.renamed_from.contains(&old.id));
-        let is_left_behind = has_database && !is_renamed && was_in_file(old);
-        if let Some(new) = added.iter().find(|new| is_left_behind && is_counterpart(new, old)) {
-            let why = format!(
-                "it would start without the database that {name} has in a volume without a name. To rename that service, deploy \
-                 with --prune, and change nothing else in it. Otherwise run 'shoal service rm {name}' first"
-            );
-            found.refusals.push(Invalid::because("service", &new.spec.name, why));
-        }
+        found.refusals.extend(left_database(old, &added, before).filter(|_| was_in_file(old)));
         let is_mounted = |source: &str| {
             let wanted = after.services_of_stack(stack).filter(|it| is_in_file(it));
             wanted.flat_map(|it| it.spec.mounts()).any(|mount| mount.claimed_source() == Some(source))
@@ -87,6 +78,22 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, intent: &Intent
             ));
         }
     }
+}
+
+/// Refuses a new service that has the image of a dropped one, and would start without its database in a volume without a name.
+fn left_database(old: &Service, added: &[&Service], before: &State) -> Option<Invalid> {
+    let name = &old.spec.name;
+    let mut claims = before.claims_of_service(name).filter(|it| it.data.is_some() && it.counts_for(&old.spec));
+    let claim = claims.find(|claim| claim.last_use.as_ref().is_some_and(|it| it.holds.is_database()))?;
+    let path = TaskPath::path_of_source(&claim.source)?;
+    let is_meant =
+        |new: &&Service| new.renamed_from.contains(&old.id) || GIVES_UP.items(&new.spec.labels).any(|it| it == path);
+    let new = added.iter().find(|new| is_counterpart(new, old)).filter(|_| !added.iter().any(is_meant))?;
+    let why = format!(
+        "it would start without the database that {name} has at {path}. To rename that service, deploy with --prune, and \
+         change nothing else in it. To go on without that data, add 'x-shoal-gives-up: [{path}]' to the new service"
+    );
+    Some(Invalid::because("service", &new.spec.name, why))
 }
 
 fn may_hold_data(mount: &Mount) -> bool {

@@ -196,16 +196,14 @@ fn the_host_compares_the_images_of_a_release_but_not_those_of_a_rollback() {
 
 #[test]
 fn a_database_is_renamed_only_without_other_changes() {
-    for args in [Vec::new(), vec!["-c".to_owned()]] {
+    for (args, gives_up) in [(vec![], false), (vec!["-c".to_owned()], false), (vec!["-c".to_owned()], true)] {
         let (mut lab, db, _) = written(Holds::Database, |_| {});
         let (before, mut spec) = (lab.state.clone(), lab.service(db).spec.clone());
         (spec.name, spec.container.args) = ("shop_pg".parse().unwrap(), args.clone());
+        spec.labels.extend(gives_up.then(|| ("x-shoal-gives-up".to_owned(), "/data".to_owned())));
         lab.propose(crate::stacks::deploy(&[&spec], true)).unwrap();
         let refusals = Consequences::of(&before, &lab.state).refusals;
-        assert_eq!(
-            refusals.iter().any(|it| it.reason.contains("without the database")),
-            !args.is_empty(),
-            "{refusals:?}"
-        );
+        let is_refused = refusals.iter().any(|it| it.reason.contains("'x-shoal-gives-up: [/data]'"));
+        assert_eq!(is_refused, !args.is_empty() && !gives_up, "{refusals:?}");
     }
 }
