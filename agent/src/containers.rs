@@ -69,6 +69,11 @@ pub(crate) fn is_down(task: &TaskAssignment, container: &ContainerState) -> bool
     matches!(container, ContainerState::Exited(exit) if exit.is_by_host() || restarts(exit)) && task.should_run()
 }
 
+/// Whether the container has ended during a user's restart. If its host has ended it, the task has ended as any other would.
+pub(crate) fn is_between_starts(task: &TaskAssignment, container: &ContainerState) -> bool {
+    task.is_restarting() && matches!(container, ContainerState::Exited(exit) if !exit.is_by_host())
+}
+
 /// Whether an ended task keeps its network, to resume without a manager. It does only if nobody else can have its addresses.
 fn keeps_network(assignment: &Assignment, task: &TaskAssignment, container: &ContainerState) -> bool {
     task.resumes && is_down(task, container) && shared_address(assignment, task).is_none()
@@ -101,6 +106,7 @@ impl Namespaces {
         let shared: BTreeSet<WorkloadId> = sharing.filter_map(|(_, c)| c.spec.networking.shared()).collect();
         let wanted = assignment.tasks.iter().filter(|(id, task)| match containers.get(id) {
             _ if task.container.tuning.host.network => false,
+            Some(container) if is_between_starts(task, container) => true,
             Some(container) => is_alive(container) || shared.contains(id) || keeps_network(assignment, task, container),
             None => task.desired == DesiredState::Running || shared.contains(id),
         });
@@ -173,5 +179,22 @@ mod tests {
         // guest.
         assert_eq!(got.wanted, [1, 2, 4, 9].map(WorkloadId).into());
         assert_eq!(got.held, [WorkloadId(8)].into());
+    }
+
+    #[test]
+    fn a_task_keeps_its_namespace_while_it_is_restarted() {
+        use shoal_common::task::TaskState;
+        for (known, reason, keeps) in [
+            (TaskState::Assigned, None, true),
+            (TaskState::Assigned, Some(Exit::REBOOTED.to_owned()), false),
+            (TaskState::Running, None, false),
+        ] {
+            let mut assignment = fixture::assignment(1, &[1]);
+            let task = Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(1)).unwrap());
+            (task.start.number, task.known, task.resumes) = (7, known, false);
+            let exited = ContainerState::Exited(Exit { code: 0, signal: None, oom: false, finished_at_ms: 1, reason });
+            let got = Namespaces::of(&assignment, &[(WorkloadId(1), exited)].into(), &[].into());
+            assert_eq!(got.wanted.contains(&WorkloadId(1)), keeps, "{known}");
+        }
     }
 }

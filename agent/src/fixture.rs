@@ -33,6 +33,7 @@ pub(crate) fn task(id: u64) -> TaskAssignment {
         may_recover: false,
         never_pulls: false,
         is_restart: false,
+        start: Default::default(),
         start_checks: Default::default(),
         directories: Default::default(),
         data: Default::default(),

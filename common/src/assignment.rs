@@ -41,7 +41,7 @@ use crate::{
     port::{ExposedPort, NamedPort, PublishedPort},
     service::{ContainerSpec, EndpointMode, Resources, RestartPolicy},
     snapshot::SnapshotAssignment,
-    task::{DesiredState, Endpoint, Slot, TaskState},
+    task::{DesiredState, Endpoint, Slot, Start, TaskState},
     timeline::{Position, Timeline},
     trust::Trust,
     tunnel::{PublicKey, Turn},
@@ -356,6 +356,8 @@ pub struct TaskAssignment {
     /// Whether the task follows one of its slot that has served with the same version. It then needs no manager to get clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restart: bool,
+    #[serde(default, skip_serializing_if = "Start::is_first")]
+    pub start: Start,
 }
 
 /// Whether a task's lease binds. The managers rely on it only while it is `Enforced`.
@@ -384,6 +386,11 @@ impl TaskAssignment {
     /// Whether the managers have neither ended the task nor recorded it as unhealthy for good.
     pub fn should_run(&self) -> bool {
         self.desired == DesiredState::Running && self.stage() <= TaskState::Running
+    }
+
+    /// Whether a user has restarted the task, and the managers have not heard that it runs again.
+    pub fn is_restarting(&self) -> bool {
+        !self.start.is_first() && self.desired == DesiredState::Running && self.known < TaskState::Running
     }
 
     /// Whether the managers lead clients to the task.

@@ -11,7 +11,7 @@ pub const SERVICE_NAME: &str = "shoal.service.name";
 pub const SIDECAR_OF: &str = "shoal.sidecar.of";
 /// The name of a standalone container.
 pub const CONTAINER_NAME: &str = "shoal.container.name";
-/// The sequence number of the user's `start` that created a standalone container.
+/// The sequence number of the user's `start` that created a standalone container, or of a task's restart.
 pub const START: &str = "shoal.start";
 /// On the container of a task: the paths whose volumes without a name end with it, one in each line.
 pub const DISPOSABLE: &str = "shoal.task.disposable";

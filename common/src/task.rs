@@ -4,11 +4,13 @@ use serde::{Deserialize, Serialize};
 use std::{
     fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
+    time::Duration,
 };
 
 use crate::{MacAddr, Name, NetworkId, Timestamp};
 
-/// The state of a task. The order is that of a task's life. Only an unhealthy task can move backwards.
+/// The state of a task. The order is that of a task's life. Only an unhealthy task, and one that a user
+/// [restarts](Start), can move backwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, strum_macros::Display)]
 pub enum TaskState {
     /// The task waits for a node or for an address; its message says which and why.
@@ -112,6 +114,23 @@ pub enum DesiredState {
     Shutdown,
 }
 
+/// The last start of a task's container. A user's restart takes the task back to [`TaskState::Starting`] with a new start, and
+/// its host then stops the container and starts it again.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Start {
+    /// 0 for the first start, and otherwise the log index of the restart. Reports name it, so a late one cannot end a restart.
+    pub number: u64,
+    /// How long the process of the earlier start may take to stop. `None`: the container's own grace period.
+    pub grace: Option<Duration>,
+}
+
+impl Start {
+    pub fn is_first(&self) -> bool {
+        self.number == 0
+    }
+}
+
 /// The message of a running task whose sidecars have recovered. An empty message would not replace the previous one.
 pub const SIDECARS_RUN_AGAIN: &str = "its sidecars run again";
 
@@ -119,7 +138,7 @@ pub const SIDECARS_RUN_AGAIN: &str = "its sidecars run again";
 pub const OVER_MEMORY_LIMIT: &str = "it was over its memory limit";
 
 /// How long a host keeps the output of a task after its end.
-pub const LOGS_KEPT_FOR: std::time::Duration = std::time::Duration::from_secs(7 * 24 * 3600);
+pub const LOGS_KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Begins the message with which a host tells what it has done to a task that runs again now.
 pub const HOST_NOTE: &str = "its host has ";

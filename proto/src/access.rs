@@ -199,6 +199,7 @@ impl Call {
             Call::ControlRemoveService => (Local, Somewhere(Deploy)),
             Call::ControlWatchService => (Forwarder, Somewhere(View)),
             Call::ControlListTasks => (Forwarder, Somewhere(View)),
+            Call::ControlRestartTask => (Local, Somewhere(Deploy)),
             Call::ControlServiceLogs => (Forwarder, Somewhere(View)),
             Call::ControlCreateFile => (Local, Somewhere(Deploy)),
             Call::ControlUpdateFile => (Local, Somewhere(Deploy)),

@@ -22,7 +22,7 @@ use crate::{containers, host::Networks};
 pub(crate) struct Converged {
     /// The highest generation at which nothing was left to do.
     pub(crate) generation: Generation,
-    /// The workloads whose network is ready for a start. A standalone container is listed with the number of that
+    /// The workloads whose network is ready for a start. Each is listed with the number of that
     /// start, because the namespace of an earlier start may be about to be removed.
     pub(crate) wired: BTreeMap<WorkloadId, u64>,
     /// The workloads that have a namespace, wired or not. The removal of a container is reported once it has none.

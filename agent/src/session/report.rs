@@ -152,7 +152,7 @@ impl Merged {
     fn record(&mut self, report: Report) -> bool {
         let is_new = match (self.latest.get(&report.id()), &report) {
             (Some(Report::Task(before)), Report::Task(now)) => {
-                moves_on(before.state, now.state) || recovers(before.state, now.state)
+                before.start != now.start || moves_on(before.state, now.state) || recovers(before.state, now.state)
             }
             (before, now) => before != Some(now),
         };
@@ -204,9 +204,10 @@ impl Merged {
 /// Whether the managers may lack this report. An assignment does not show the steps of a start, so their reports are repeated.
 fn is_lacking(report: &Report, assignment: &Assignment) -> bool {
     match report {
-        Report::Task(TaskReport { task, state, .. }) => assignment
+        Report::Task(TaskReport { task, state, start, .. }) => assignment
             .tasks
             .get(task)
+            .filter(|task| task.start.number == *start)
             .is_some_and(|task| moves_on(task.known, *state) || (task.may_recover && recovers(task.known, *state))),
         Report::Container(run) => assignment.containers.get(&run.container).is_some_and(|container| {
             let known = &container.known;
@@ -236,7 +237,13 @@ mod tests {
     }
 
     fn saying(task: u64, state: TaskState, message: &str) -> Report {
-        Report::Task(TaskReport { task: WorkloadId(task), state, message: message.to_owned(), exit_code: None })
+        Report::Task(TaskReport {
+            task: WorkloadId(task),
+            state,
+            message: message.to_owned(),
+            exit_code: None,
+            start: 0,
+        })
     }
 
     #[test]
@@ -330,5 +337,24 @@ mod tests {
         assert!(merged.compare(&assignment));
         assert_eq!(merged.batch(), [report(2, TaskState::Running)]);
         assert!(!merged.latest.contains_key(&WorkloadId(3)));
+    }
+
+    #[test]
+    fn a_restart_begins_the_reports_of_a_task_again() {
+        let mut merged = Merged::default();
+        merged.record(report(1, TaskState::Running));
+        merged.acknowledged(&merged.batch());
+        let mut assignment = fixture::assignment(1, &[1]);
+        let task = Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(1)).unwrap());
+        (task.start.number, task.known) = (7, TaskState::Assigned);
+        assert!(!merged.compare(&assignment), "the report of the earlier start is not repeated");
+        let (task, state) = (WorkloadId(1), TaskState::Starting);
+        assert!(merged.record(Report::Task(TaskReport {
+            task,
+            state,
+            message: String::new(),
+            exit_code: None,
+            start: 7
+        })));
     }
 }

@@ -48,12 +48,18 @@ impl Tasks {
         if is_sidecar && owner_runs {
             life.retry_later(now);
         }
-        let started_for = match assigned {
-            Some(Assigned::Container(_)) => containers::start(self.host.runtime(), id, container),
-            Some(Assigned::Task(_)) | None => 0,
+        let start = assigned.map_or(0, Assigned::start);
+        let restarting = assignment.tasks.get(&id).filter(|task| {
+            task.is_restarting() && container.is_some_and(|it| is_alive(it) || containers::is_between_starts(task, it))
+        });
+        let started_for = match (assigned, restarting) {
+            (Some(Assigned::Task(_)) | None, None) => start,
+            (Some(Assigned::Container(_)), _) | (_, Some(_)) => containers::start(self.host.runtime(), id, container),
         };
         let there = container.map(|state| (state, started_for));
-        let start = assigned.map_or(0, Assigned::start);
+        // The process that a restart stops gets no more health checks.
+        let outdated = restarting.filter(|_| started_for < start);
+        life.grace = outdated.and_then(|task| task.start.grace).unwrap_or(life.grace);
         let mode = if life.resumes { RestartMode::Always } else { assigned.map(Assigned::restart).unwrap_or_default() };
         let restart = Restart { mode, count: life.run.restarts };
         let by_policy =
@@ -68,7 +74,7 @@ impl Tasks {
         if self.examine(id, assignment, container) {
             return;
         }
-        self.check(id, container, assigned.and_then(Assigned::health_on_record));
+        self.check(id, container, assigned.and_then(Assigned::health_on_record).filter(|_| outdated.is_none()));
         let is_examined =
             |sidecar: &WorkloadId| self.lives.get(sidecar).is_none_or(|life| !life.busy && !life.examined.holds_back());
         let is_in_use = tie.is_in_use || !sharing.get(&id).into_iter().flatten().all(is_examined);
@@ -121,12 +127,15 @@ impl Tasks {
             // The managers still record the task as running, so there is nothing to report.
             Some(Assigned::Task(_)) if life.resumes => {}
             Some(Assigned::Task(task)) => {
-                let status = status::of_task(task.desired, task.stage(), &seen);
+                let status = match restarting {
+                    Some(_) => status::of_restart(start, &seen),
+                    None => status::of_task(task.desired, task.stage(), &seen),
+                };
                 if let Some(status) =
                     status.and_then(|status| if is_in_use { status.before_the_end() } else { Some(status) })
                 {
                     let (state, message, exit_code) = (status.state, status.message, status.exit_code);
-                    self.reports.record(Report::Task(TaskReport { task: id, state, message, exit_code }));
+                    self.reports.record(Report::Task(TaskReport { task: id, state, message, exit_code, start }));
                     if let Some(note) = life.note.take_if(|_| state == TaskState::Running) {
                         self.reports.warn(id, &note);
                     }

@@ -16,6 +16,7 @@ use super::{
     config::{HostFiles, Identity},
     step::Goal,
 };
+use crate::containers;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Assigned<'a> {
@@ -50,12 +51,17 @@ impl<'a> Assigned<'a> {
         }
     }
 
-    /// The sequence number of the user's last `start`. It is 0 for a task, because users do not start tasks.
+    /// The sequence number of the user's last start. It is 0 for a task that no user has restarted.
     pub(super) fn start(self) -> u64 {
         match self {
-            Self::Task(_) => 0,
+            Self::Task(task) => task.start.number,
             Self::Container(container) => container.start,
         }
+    }
+
+    /// See [`containers::is_between_starts`].
+    pub(super) fn is_between_starts(self, container: Option<&ContainerState>) -> bool {
+        matches!((self, container), (Self::Task(task), Some(container)) if containers::is_between_starts(task, container))
     }
 
     /// The restart policy. A task has none, because the managers replace it; [`super::resume`] is the exception.
@@ -157,15 +163,16 @@ impl<'a> Assigned<'a> {
     }
 
     /// Whether the next step needs the container's own record, which contains the number of its start and its health
-    /// check. A task that has ended only has to be reported.
+    /// check. A task that has ended for good only has to be reported.
     pub(super) fn needs_record(self, container: Option<&ContainerState>) -> bool {
-        let has_ended = matches!(container, Some(ContainerState::Exited(_)));
+        let has_ended = matches!(container, Some(ContainerState::Exited(_))) && !self.is_between_starts(container);
         self.shall_run() && !(has_ended && matches!(self, Self::Task(_)))
     }
 
     /// Whether the container's network namespace has been removed, or will be soon.
     pub(super) fn loses_network(self, container: Option<&ContainerState>) -> bool {
         match (self, container) {
+            (Self::Task(_), container) if self.is_between_starts(container) => false,
             (Self::Task(_), container) => matches!(container, Some(ContainerState::Exited(_))),
             (Self::Container(_), Some(ContainerState::Created | ContainerState::Running { .. })) => false,
             (Self::Container(_), Some(ContainerState::Exited(_)) | None) => !self.shall_run(),

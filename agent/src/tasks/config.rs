@@ -242,6 +242,7 @@ fn labels(id: WorkloadId, task: &TaskAssignment) -> Labels {
         (label::SERVICE.to_owned(), task.service.to_string()),
         (label::SERVICE_NAME.to_owned(), task.service_name.to_string()),
     ]);
+    labels.extend((!task.start.is_first()).then(|| (label::START.to_owned(), task.start.number.to_string())));
     labels.extend(crate::unnamed::disposable_label(task).map(|paths| (label::DISPOSABLE.to_owned(), paths)));
     labels
 }

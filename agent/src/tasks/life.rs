@@ -289,7 +289,9 @@ impl Life {
         if !self.resumes && assigned.map_or(has_ended, |assigned| assigned.loses_network(container)) {
             self.serving = None;
         }
-        if has_ended && matches!(assigned, Some(task @ Assigned::Task(_)) if task.shall_run()) {
+        if has_ended
+            && matches!(assigned, Some(task @ Assigned::Task(_)) if task.shall_run() && !task.is_between_starts(container))
+        {
             self.ended_at.get_or_insert(now);
         }
     }

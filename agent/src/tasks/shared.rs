@@ -111,7 +111,8 @@ impl Group<'_> {
     fn is_over(&self, id: WorkloadId, task: Assigned<'_>) -> bool {
         let container = self.containers.get(&id);
         let resumes = self.lives.get(&id).is_some_and(|life| life.resumes);
-        let has_ended = !resumes && matches!(container, Some(ContainerState::Exited(_)));
+        let has_ended =
+            !resumes && !task.is_between_starts(container) && matches!(container, Some(ContainerState::Exited(_)));
         let cannot_start = |life: &Life| life.failure.is_some() || matches!(life.image, Image::Missing(_));
         let failure = || self.lives.get(&id).is_some_and(cannot_start) || self.failure(id).is_some();
         let has_failed = container.is_none() && failure();

@@ -130,6 +130,20 @@ pub(super) fn of_task(desired: DesiredState, known: TaskState, seen: &Observatio
     }
 }
 
+/// The status of a task that a user has restarted, until it runs again. `start` is the number of that restart.
+pub(super) fn of_restart(start: u64, seen: &Observation<'_>) -> Option<Status<TaskState>> {
+    match (seen.container, seen.failure, seen.image) {
+        (Some((ContainerState::Exited(_), _)), Some(Unstarted { why, .. }), _)
+        | (Some((ContainerState::Exited(_), _)), None, Image::Missing(why)) => Status::because(TaskState::Failed, why),
+        (Some((_, of)), ..) if of < start => Status::plain(TaskState::Starting),
+        // If the daemon was killed during the start, the exit is that of the earlier process, and its code 0 completes nothing.
+        (Some((ContainerState::Exited(exit), _)), ..) if exit.code == 0 => {
+            Status::because(TaskState::Failed, "it has ended during its restart")
+        }
+        _ => of_task(DesiredState::Running, TaskState::Starting, seen),
+    }
+}
+
 /// The status of a standalone container. `start` is the number of the user's last start, and `known` is the phase that
 /// the managers have on record for it.
 pub(super) fn of_container(
@@ -317,6 +331,25 @@ mod tests {
         };
         assert_eq!(shutdown(None), plain(TaskState::Shutdown));
         assert_eq!(shutdown(Some((&RUNNING, 0))), None);
+    }
+
+    #[test]
+    fn the_stop_of_a_restart_is_no_end_and_only_the_new_process_counts() {
+        let (killed, fine, failure) = (exited(137), exited(0), Unstarted::other("no such file"));
+        for (container, health, failure, state) in [
+            ((&RUNNING, 0), None, None, TaskState::Starting),
+            ((&killed, 0), None, None, TaskState::Starting),
+            ((&fine, 0), None, None, TaskState::Starting),
+            ((&fine, 0), None, Some(&failure), TaskState::Failed),
+            ((&RUNNING, 7), Some((Health::Starting, "")), None, TaskState::Starting),
+            ((&RUNNING, 7), Some((Health::Healthy, "")), None, TaskState::Running),
+            ((&RUNNING, 7), None, None, TaskState::Running),
+            ((&killed, 7), None, None, TaskState::Failed),
+            ((&fine, 7), None, None, TaskState::Failed),
+        ] {
+            let seen = Observation { container: Some(container), health, failure, ..NOTHING };
+            assert_eq!(of_restart(7, &seen).map(|it| it.state), Some(state), "{seen:?}");
+        }
     }
 
     fn phase(wanted: Wanted, restart: Restart, seen: Observation<'_>) -> Option<Phase> {

@@ -17,6 +17,9 @@ impl Tasks {
 
     fn works(&self, id: WorkloadId, task: &TaskAssignment, containers: &Containers) -> bool {
         let Some(ContainerState::Running { started_at_ms, .. }) = containers.get(&id) else { return false };
+        if task.is_restarting() && containers::start(self.host.runtime(), id, containers.get(&id)) < task.start.number {
+            return false;
+        }
         let is_healthy = match self.lives.get(&id).and_then(|life| life.health.as_ref()) {
             Some(checks) => {
                 checks.started_at_ms == *started_at_ms

@@ -137,7 +137,7 @@ impl Counts {
 
         let task = self.lab.in_slot(service, 6);
         let (node, task, state) = (task.node.unwrap(), task.id, TaskState::Running);
-        let reports = vec![TaskReport { node, task, state, message: String::new(), exit_code: None }];
+        let reports = vec![TaskReport { node, task, state, message: String::new(), exit_code: None, start: 0 }];
         self.apply("entry: report a task", Command::ReportStatus { reports });
         assert_eq!(self.decide("decision: after a report"), []);
     }

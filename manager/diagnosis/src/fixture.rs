@@ -137,6 +137,6 @@ pub(crate) fn start(state: &mut State, service: shoal_common::ServiceId, slot: S
 }
 
 pub(crate) fn report(state: &mut State, node: u64, task: TaskId, new: TaskState) {
-    let report = TaskReport { node: NodeId(node), task, state: new, message: String::new(), exit_code: None };
+    let report = TaskReport { node: NodeId(node), task, state: new, message: String::new(), exit_code: None, start: 0 };
     assert_eq!(apply(state, Command::ReportStatus { reports: vec![report] }), Reply::Made(1));
 }

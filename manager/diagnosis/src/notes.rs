@@ -85,6 +85,7 @@ mod tests {
                 state: TaskState::Complete,
                 message: String::new(),
                 exit_code: Some(0),
+                start: 0,
             };
             apply(&mut state, Command::ReportStatus { reports: vec![ended] });
             assert_eq!(of_service(&state, &state.services[&id]).count(), notes, "{condition} {is_of_up}");

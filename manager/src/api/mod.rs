@@ -162,6 +162,10 @@ impl control_server::Control for Control {
         answer!(self, task::list, for caller of r)
     }
 
+    async fn restart_task(&self, r: Request<pb::RestartTaskRequest>) -> Answer<pb::RestartTaskReply> {
+        answer!(self, task::restart, for caller of r)
+    }
+
     async fn service_logs(&self, r: Request<pb::ServiceLogsRequest>) -> Answer<logs::Lines> {
         answer!(self, logs::service, for caller of r)
     }

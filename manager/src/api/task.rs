@@ -1,11 +1,16 @@
-//! Tasks, which users can only list.
+//! Lists and restarts tasks.
 
-use shoal_common::Invalid;
+use shoal_common::{Invalid, WorkloadId};
 use shoal_control::drain;
-use shoal_proto::pb;
-use std::collections::BTreeMap;
+use shoal_proto::{Call, pb};
+use shoal_state::Command;
+use std::{collections::BTreeMap, time::Duration};
 
-use super::{caller::Caller, find, view};
+use super::{
+    caller::Caller,
+    find, view,
+    write::{request, write},
+};
 use crate::{Manager, refusal::Refusal};
 
 pub(super) async fn list(
@@ -28,4 +33,21 @@ pub(super) async fn list(
         (_, node) => return Err(Invalid::because("node", node, "give a node or a service, not both").into()),
     };
     Ok(pb::ListTasksReply { tasks })
+}
+
+/// A longer wait for a stop is a mistake, and its deadline could overflow a host's clock.
+const GRACE_MAX: Duration = Duration::from_secs(24 * 3600);
+
+pub(super) async fn restart(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::RestartTaskRequest,
+) -> Result<pb::RestartTaskReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlRestartTask, &asked)?;
+    let grace = asked.grace_ms.map(Duration::from_millis);
+    if let Some(grace) = grace.filter(|grace| *grace > GRACE_MAX) {
+        return Err(Invalid::new("timeout", grace.as_secs(), format!("at most {} seconds", GRACE_MAX.as_secs())).into());
+    }
+    write(manager, caller, request, Command::RestartTask { task: WorkloadId(asked.task), grace }).await?;
+    Ok(pb::RestartTaskReply {})
 }

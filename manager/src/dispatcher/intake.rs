@@ -155,13 +155,14 @@ pub(super) fn rows(state: &State, node: NodeId, asked: pb::ReportStatusRequest) 
         };
         let task = state.tasks.get(&report.task);
         match task.map(|t| t.node) {
-            _ if task.is_some_and(|task| repeats(&report, &task.status)) => {}
+            _ if task.is_some_and(|task| report.start == task.start.number && repeats(&report, &task.status)) => {}
             Some(Some(owner)) if owner == node => rows.tasks.push(TaskReport {
                 node,
                 task: report.task,
                 state: report.state,
                 message: report.message,
                 exit_code: report.exit_code,
+                start: report.start,
             }),
             Some(_) => left_out("tasks", n, &format_args!("{} is not a task of this node", report.task)),
             None => {}
@@ -215,7 +216,8 @@ mod tests {
         let service = fixture::create(&mut state, fixture::spec(Mode::Global));
         let task = fixture::start(&mut state, service, Slot::Node(NodeId(2)), 2);
         let is_taken = |state: &State, new| {
-            let report = TaskReport { node: NodeId(2), task, state: new, message: String::new(), exit_code: None };
+            let report =
+                TaskReport { node: NodeId(2), task, state: new, message: String::new(), exit_code: None, start: 0 };
             let mut rows = Rows { tasks: vec![report.clone()], ..Rows::default() };
             let is_taken = !rows.keep_for_full_log(state);
             assert_eq!(rows.is_empty(), !is_taken);

@@ -432,6 +432,7 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         may_recover: task.may_recover,
         never_pulls: task.never_pulls,
         is_restart: task.is_restart,
+        start: task.start,
         start_checks: task.start_checks.clone(),
     }
 }

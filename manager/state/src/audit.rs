@@ -143,6 +143,7 @@ impl State {
                 format!("{} {}", spec.name, spec.container.image)
             }
             Command::RemoveService { service: id } => service(id),
+            Command::RestartTask { task, .. } => self.workload_name(*task),
             Command::RebalanceServices { services } => listed(services.iter().map(service)),
             Command::DeployStack { name, .. } | Command::RollBackStack { name, .. } | Command::RemoveStack { name } => {
                 name.to_string()

@@ -231,6 +231,11 @@ pub enum Command {
     RebalanceServices {
         services: Vec<ServiceId>,
     },
+    /// `shoal compose restart`, for one task.
+    RestartTask {
+        task: WorkloadId,
+        grace: Option<Duration>,
+    },
     /// A batch of the orchestrator's decisions. A decision is skipped if the state that it was based on has changed.
     Orchestrate {
         changes: Vec<TaskChange>,

@@ -60,6 +60,14 @@ impl Command {
                 let mut mounts = volumes.iter().flat_map(|report| report.mounts.values().flatten());
                 if mounts.any(|mount| mount.holds.is_some()) { Level::V0_5 } else { Level::OLDEST }
             }
+            Self::ReportStatus { reports } => {
+                if reports.iter().any(|report| report.start != 0) {
+                    Level::V0_5
+                } else {
+                    Level::OLDEST
+                }
+            }
+            Self::RestartTask { task: _, grace: _ } => Level::V0_5,
 
             // A new variant of one of their parts fails a test, until it has its level here.
             Self::Orchestrate { changes: _ }
@@ -79,7 +87,6 @@ impl Command {
             | Self::RenameContainer { container: _, name: _ }
             | Self::ConnectContainer { container: _, attachment: _ }
             | Self::DisconnectContainer { container: _, network: _ }
-            | Self::ReportStatus { reports: _ }
             | Self::Checkpoint { node: _, checkpoint: _ }
             | Self::TurnKeys { turn: _ }
             | Self::TakeGuest { node: _, spec: _ }

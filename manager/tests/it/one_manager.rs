@@ -189,6 +189,7 @@ async fn an_agent_gets_everything_once_and_then_only_changes() {
         state: pb::TaskState::Preparing.into(),
         message: "now".to_owned(),
         exit_code: None,
+        start: 0,
     };
     dispatcher
         .report_status(pb::ReportStatusRequest { reports: vec![report(task)], ..Default::default() })

@@ -49,6 +49,8 @@ pub struct TaskReport {
     pub state: TaskState,
     pub message: String,
     pub exit_code: Option<i32>,
+    /// See [`shoal_common::task::Start::number`].
+    pub start: u64,
 }
 
 impl TryFrom<pb::TaskReport> for TaskReport {
@@ -60,6 +62,7 @@ impl TryFrom<pb::TaskReport> for TaskReport {
             state: enumerated::<pb::TaskState, _>("state", r.state)?,
             message: report_message(r.message),
             exit_code: r.exit_code,
+            start: r.start,
         })
     }
 }
@@ -71,6 +74,7 @@ impl From<TaskReport> for pb::TaskReport {
             state: pb::TaskState::from(r.state).into(),
             message: report_message(r.message),
             exit_code: r.exit_code,
+            start: r.start,
         }
     }
 }

@@ -5,6 +5,7 @@ use shoal_common::{
     assignment::{LeaseTerm, TaskAssignment},
     health::StartChecks,
     service::ContainerSpec,
+    task::Start,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -58,6 +59,7 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         may_recover: t.may_recover,
         never_pulls: t.never_pulls,
         is_restart: t.is_restart,
+        start: Start { number: t.start, grace: t.start_grace_ms.map(Duration::from_millis) },
         lease_term: match (t.lease_waived, t.lease_offer) {
             (true, _) => LeaseTerm::Waived,
             (false, 0) => LeaseTerm::Enforced,
@@ -108,6 +110,8 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         may_recover: t.may_recover,
         never_pulls: t.never_pulls,
         is_restart: t.is_restart,
+        start: t.start.number,
+        start_grace_ms: t.start.grace.map(millis),
         lease_waived: t.lease_term == LeaseTerm::Waived,
         lease_offer: if let LeaseTerm::Offered(offer) = t.lease_term { offer.0 } else { 0 },
         restart: t.restart.map(Into::into),

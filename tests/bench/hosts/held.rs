@@ -109,7 +109,8 @@ impl Held {
     pub(super) fn unsent(&self) -> Vec<Report> {
         let tasks = self.assignment.tasks.iter().map(|(id, task)| (*id, due(task)));
         let tasks = tasks.filter(|(id, state)| self.acknowledged.get(id) != Some(state));
-        let tasks = tasks.map(|(task, state)| TaskReport { task, state, message: String::new(), exit_code: None });
+        let tasks =
+            tasks.map(|(task, state)| TaskReport { task, state, message: String::new(), exit_code: None, start: 0 });
         let preparations = self.assignment.preparations.keys().filter(|id| !self.prepared.contains(id));
         let preparations = preparations.map(|id| PreparationReport { pull: *id, status: PreparationStatus::Done });
         tasks.map(Report::Task).chain(preparations.map(Report::Preparation)).take(BATCH).collect()

@@ -34,7 +34,10 @@ impl Reconciler {
             has_all(task) && !unlistened.contains(task) && !self.namespaces.self_managed.contains(task)
         };
         let wired = self.namespaces.wanted.iter().filter(|task| is_wired(task));
-        let start = |task: &WorkloadId| assignment.containers.get(task).map_or(0, |container| container.start);
+        let start = |task: &WorkloadId| {
+            let of_task = assignment.tasks.get(task).map(|task| task.start.number);
+            of_task.or_else(|| assignment.containers.get(task).map(|container| container.start)).unwrap_or(0)
+        };
         let wired: BTreeMap<WorkloadId, u64> = wired.map(|task| (*task, start(task))).collect();
         self.converged.send_if_modified(|before| {
             let next = Converged {

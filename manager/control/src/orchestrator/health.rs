@@ -65,7 +65,7 @@ pub(super) fn restart_next(service: &Service, slots: &[SlotHistory<'_, '_>], now
 pub(super) fn explain_kept(service: &Service, slots: &[SlotHistory<'_, '_>], draft: &mut Draft) {
     for slot in slots.iter().filter(|slot| service.spec.update.waits_for_health && slot.successor().is_none()) {
         for view in slot.live().filter(|view| view.task.may_recover && !view.silent && runs_on(service, *view, slot)) {
-            draft.explain(view.task.id, true, || "it runs on, and 'shoal compose restart' replaces it".to_owned());
+            draft.explain(view.task.id, true, || "it runs on, and 'shoal compose restart' restarts it".to_owned());
         }
     }
 }

@@ -298,7 +298,14 @@ impl History {
                     (DesiredState::Running, TaskState::Assigned) => self.start(host, &task)?,
                     (DesiredState::Running, _) => continue,
                 };
-                reports.push(TaskReport { node, task: task.id, state, message: String::new(), exit_code: None });
+                reports.push(TaskReport {
+                    node,
+                    task: task.id,
+                    state,
+                    message: String::new(),
+                    exit_code: None,
+                    start: 0,
+                });
             }
             self.report(host);
             self.lab.propose(Command::ReportStatus { reports }).unwrap();

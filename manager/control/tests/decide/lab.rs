@@ -402,7 +402,7 @@ fn report(task: &Task, state: TaskState) -> TaskReport {
         | TaskState::Rejected
         | TaskState::Orphaned => None,
     };
-    TaskReport { node: task.node.unwrap(), task: task.id, state, message: String::new(), exit_code }
+    TaskReport { node: task.node.unwrap(), task: task.id, state, message: String::new(), exit_code, start: 0 }
 }
 
 /// Without networks, so that only the subject of a test can refuse a task.

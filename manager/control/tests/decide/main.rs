@@ -37,3 +37,4 @@ mod snapshots;
 mod stacks;
 mod unnamed;
 mod update;
+mod user_restart;

@@ -112,7 +112,7 @@ pub(super) fn any(dice: &mut Dice, state: &State) -> Command {
             let node = state.tasks.get(&task).and_then(|t| t.node).unwrap_or(node);
             let state =
                 *dice.pick(&[TaskState::Running, TaskState::Failed, TaskState::Shutdown]).unwrap_or(&TaskState::Failed);
-            let report = TaskReport { node, task, state, message: String::new(), exit_code: None };
+            let report = TaskReport { node, task, state, message: String::new(), exit_code: None, start: 0 };
             Command::ReportStatus { reports: vec![report] }
         }
         (19, _, _, Some(task)) => Command::Orchestrate { changes: vec![TaskChange::Forget { task }] },

@@ -167,7 +167,7 @@ impl Stage {
 }
 
 fn report(node: NodeId, task: TaskId, state: TaskState) -> TaskReport {
-    TaskReport { node, task, state, message: String::new(), exit_code: None }
+    TaskReport { node, task, state, message: String::new(), exit_code: None, start: 0 }
 }
 
 pub(super) fn refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, says: &str) {

@@ -147,6 +147,7 @@ impl State {
                 self.update_service(entry, *service, *version, spec, *rollback)
             }
             Command::RunJob { service, due } => self.run_job(entry, *service, *due),
+            Command::RestartTask { task, grace } => self.restart_task(entry, *task, *grace),
             Command::RebalanceServices { services } => self.rebalance_services(services),
             Command::RemoveService { service } => self.remove_service(entry, *service),
             Command::Orchestrate { changes } => self.orchestrate(entry, changes),

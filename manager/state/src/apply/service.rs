@@ -8,6 +8,7 @@ mod report;
 mod restart;
 mod sidecar;
 mod silence;
+mod start;
 mod task;
 mod update;
 pub(super) mod version;

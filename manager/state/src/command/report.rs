@@ -24,6 +24,13 @@ pub struct TaskReport {
     pub state: TaskState,
     pub message: String,
     pub exit_code: Option<i32>,
+    /// See [`shoal_common::task::Start::number`].
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub start: u64,
+}
+
+fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
+    *number == T::default()
 }
 
 /// An agent's report on one of its preparations.

@@ -100,6 +100,7 @@ impl From<FirstState> for State {
                 may_recover: false,
                 never_pulls: false,
                 is_restart: false,
+                start: Default::default(),
                 start_checks: Default::default(),
                 id: old.id,
                 service: old.service,

@@ -43,6 +43,11 @@ impl Rights<'_> {
                 present.map_or(Ok(()), |present| self.may_deploy_service(present.into(), spec))
             }
             Command::RemoveService { service } => self.may_change_service(*service),
+            // A restart needs the rights of a forced update.
+            Command::RestartTask { task, .. } => {
+                let service = self.state.tasks.get(task).and_then(|task| self.state.services.get(&task.service));
+                service.map_or(Ok(()), |service| self.may_deploy_service(service.into(), &service.spec))
+            }
             Command::RebalanceServices { services } => services.iter().try_for_each(|id| self.may_change_service(*id)),
             Command::Orchestrate { changes } => changes.iter().try_for_each(|change| match change {
                 TaskChange::Shutdown { task, .. } | TaskChange::Forget { task } => {

@@ -12,7 +12,7 @@ use shoal_common::{
         ContainerSpec, Mount, NetworkAttachment, Publish, PublishMode, Resources, RestartPolicy, ServiceSpec, Sidecar,
         generic::{Given, Need},
     },
-    task::{DesiredState, Endpoint, Slot, TaskState, TaskStatus},
+    task::{DesiredState, Endpoint, Slot, Start, TaskState, TaskStatus},
     unnamed::TaskPath,
     writable::{SlotData, WritableMount},
 };
@@ -120,6 +120,9 @@ pub struct Task {
     /// Whether the present drain of its node has listed it among the tasks that it stops. Never before level 8.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ends_with_drain: bool,
+    /// The first before level 9.
+    #[serde(default, skip_serializing_if = "Start::is_first")]
+    pub start: Start,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -398,7 +398,7 @@ fn an_unhealthy_task_leaves_names_at_once_and_keeps_its_address_until_it_ends() 
     let task = w.task(web, 1);
     let tell = |w: &mut World, state, message: &str, exit_code| {
         let message = message.to_owned();
-        let report = TaskReport { node: NodeId(2), task, state, message, exit_code };
+        let report = TaskReport { node: NodeId(2), task, state, message, exit_code, start: 0 };
         w.apply(Command::ReportStatus { reports: vec![report] }).unwrap();
         w.state.tasks[&task].clone()
     };

@@ -96,8 +96,14 @@ fn say(w: &mut World, line: &str) -> String {
         }
         ["report", n, state, tasks @ ..] => {
             let state = TaskState::ALL.into_iter().find(|s| s.to_string() == *state).unwrap();
-            let report =
-                |t: &&str| TaskReport { node: node(n), task: task(t), state, message: String::new(), exit_code: None };
+            let report = |t: &&str| TaskReport {
+                node: node(n),
+                task: task(t),
+                state,
+                message: String::new(),
+                exit_code: None,
+                start: 0,
+            };
             Command::ReportStatus { reports: tasks.iter().map(report).collect() }
         }
         other => panic!("unknown command {other:?}"),

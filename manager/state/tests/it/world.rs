@@ -90,7 +90,7 @@ impl World {
     }
 
     pub(crate) fn report(&mut self, node: u64, task: TaskId, state: TaskState) -> usize {
-        let report = TaskReport { node: NodeId(node), task, state, message: String::new(), exit_code: None };
+        let report = TaskReport { node: NodeId(node), task, state, message: String::new(), exit_code: None, start: 0 };
         made(self.apply(Command::ReportStatus { reports: vec![report] }))
     }
 

@@ -463,7 +463,7 @@ impl World {
             {
                 let exit_code = (state == TaskState::Failed && process.data.is_some()).then_some(1);
                 self.ledger.note_data(task, process.data.filter(|_| state == TaskState::Running));
-                reports.push(TaskReport { node, task: *id, state, message: String::new(), exit_code });
+                reports.push(TaskReport { node, task: *id, state, message: String::new(), exit_code, start: 0 });
             }
         }
         if !reports.is_empty() {

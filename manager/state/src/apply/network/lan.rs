@@ -118,8 +118,10 @@ impl State {
         // A refusal leaves the container as it is, and its host reports it again.
         match self.containers.get(&id).map(|container| container.spec.restart) {
             None => {
-                _ = self
-                    .note(entry, &TaskReport { node, task: id, state: TaskState::Unhealthy, message, exit_code: None })
+                _ = self.note(
+                    entry,
+                    &TaskReport { node, task: id, state: TaskState::Unhealthy, message, exit_code: None, start: 0 },
+                )
             }
             Some(RestartMode::No) => _ = self.stop_container(id, None),
             Some(_) => _ = self.start_container(id, true),

@@ -104,6 +104,6 @@ impl State {
             return false;
         };
         let message = why.to_owned();
-        self.note(entry, &TaskReport { node, task, state: TaskState::Unhealthy, message, exit_code: None })
+        self.note(entry, &TaskReport { node, task, state: TaskState::Unhealthy, message, exit_code: None, start: 0 })
     }
 }

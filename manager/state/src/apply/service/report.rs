@@ -25,6 +25,10 @@ impl State {
     /// Like [`Self::note`], for what the host itself has seen. Only the result of health checks can be taken back.
     fn note_of_host(&mut self, entry: Entry, report: &TaskReport) -> bool {
         let Some(task) = self.tasks.get(&report.task).filter(|t| t.node == Some(report.node)) else { return false };
+        // The host has not heard of the restart yet, and reports again when it has.
+        if report.start < task.start.number {
+            return false;
+        }
         if task.may_recover && report.state == TaskState::Running {
             let status =
                 TaskStatus { state: report.state, since: entry.at, message: report.message.clone(), exit_code: None };

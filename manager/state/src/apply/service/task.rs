@@ -211,6 +211,7 @@ impl State {
             may_recover: false,
             never_pulls: self.never_pulls(service),
             is_restart: false,
+            start: Default::default(),
             given: Default::default(),
             hostname: None,
             instances: VolumeInstances::new(),
@@ -363,7 +364,7 @@ impl State {
         })
     }
 
-    fn forget_task(&mut self, id: TaskId) -> bool {
+    pub(super) fn forget_task(&mut self, id: TaskId) -> bool {
         let Some(task) = self.tasks.get(&id).filter(|t| t.status.state.is_terminal()).cloned() else { return false };
         self.tasks.remove(&id);
         self.tasks_by_service.remove(&(task.service, id));

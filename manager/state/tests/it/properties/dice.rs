@@ -90,6 +90,7 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
                 state: state_now,
                 message: "seen".into(),
                 exit_code: None,
+                start: 0,
             })
         };
         Command::ReportStatus { reports: state.tasks.values().filter(|task| test(task)).filter_map(report).collect() }
@@ -454,7 +455,7 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             let of = task(a);
             let node = state.tasks.get(&of).and_then(|t| t.node).unwrap_or(NodeId(b));
             let to = TaskState::ALL[(n as usize + b as usize) % TaskState::ALL.len()];
-            let report = TaskReport { node, task: of, state: to, message: "seen".into(), exit_code: Some(1) };
+            let report = TaskReport { node, task: of, state: to, message: "seen".into(), exit_code: Some(1), start: 0 };
             Command::ReportStatus { reports: vec![report] }
         }
     }
