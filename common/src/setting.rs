@@ -27,9 +27,6 @@ pub(crate) const STOPPED: Text = Text("shoal.stopped");
 
 /// On a service: paths that its mounts create only if no host that may run it has them.
 pub const CREATE_ONCE: List = List("shoal.create-once");
-/// On a service: each mount, secret and config that comes from a path of the project. Without it, a restart with another `-f` or
-/// other variables would send the files of another environment.
-pub const SOURCES: List = List("shoal.sources");
 /// On a service whose stop is not confirmed: each host that had a task then, with its id, the task and its name.
 pub const LAST_TASKS: List = List("shoal.stopped.tasks");
 
@@ -48,6 +45,11 @@ pub const DEFAULTS: Text = Text("shoal.defaults");
 /// Any other value would change each deployed service, and could give it other defaults under the client of 0.4.
 pub fn mark_as_of_up(labels: &mut Labels) {
     DEFAULTS.set(labels, "0.4".to_owned());
+}
+
+/// Keeps a label that only the client of release 0.4 writes and reads. Without it, an unchanged project would be a new release.
+pub fn keep_retired(deployed: &Labels, labels: &mut Labels) {
+    take_over(&["shoal.sources"], deployed, labels);
 }
 
 /// Whether `shoal up` has deployed the service with these labels. Release 0.3 wrote only [`RESOLVE_SELF`], and 0.2 left no sign.

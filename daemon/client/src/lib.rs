@@ -19,6 +19,7 @@ pub mod pin;
 pub mod projects;
 pub mod prune;
 pub mod recovery;
+pub mod restart;
 pub mod servers;
 pub mod services;
 pub mod slots;

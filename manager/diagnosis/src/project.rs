@@ -98,7 +98,7 @@ impl ProjectService<'_> {
         let Self { project, name } = self;
         let text = text.replace("'shoal stack rollback'", &format!("'shoal stack rollback {project}'"));
         let Some(key) = self.key() else { return text };
-        let verbs = [("logs", "logs"), ("logs --tail 50", "logs --tail 50"), ("update --force", "restart")];
+        let verbs = [("logs", "logs"), ("logs --tail 50", "logs --tail 50")];
         verbs.iter().fold(text, |text, (of_service, verb)| {
             text.replace(&format!("service {of_service} {name}"), &format!("compose -p {project} {verb} {key}"))
         })
@@ -154,7 +154,7 @@ mod tests {
     fn a_remedy_has_the_projects_commands() {
         let of = |code| reworded(finding(code, "shop_web"));
         assert_eq!(of(Code::CrashLoop).command, "shoal compose -p shop logs --tail 50 web");
-        assert_eq!(of(Code::LeaseMissing).command, "shoal compose -p shop restart web");
+        assert_eq!(of(Code::LeaseMissing).command, "shoal service update --force shop_web");
         assert!(of(Code::UpdatePaused).remedy.contains("'shoal stack rollback shop'"));
         assert!(of(Code::NoSnapshots).remedy.starts_with("give web 'x-shoal-snapshots: {every: 1h}'"));
     }

@@ -32,7 +32,7 @@ RELEASES = [
     ("old", "", "rollback rollback"),
     ("fresh", "migration", ""),
     ("old", "errors", ""),
-    ("fresh", "", "experiment restart"),
+    ("fresh", "", "restart experiment up"),
     ("old", "", "rollback up"),
     ("fresh", "migration", "down revert"),
     ("old", "", "experiment rollback"),
@@ -145,8 +145,8 @@ class Campaign:
         ensure(jobs.read_text() == before, "the rollback has run the migration")
 
     def restart(self) -> None:
-        self.version, self.previous = f"{self.version}-edit", self.version
-        set_version(self.clone, self.version)
+        """The edit must not arrive."""
+        set_version(self.clone, f"{self.version}-edit")
         self.shoal("compose", "restart")
 
     def experiment(self) -> None:

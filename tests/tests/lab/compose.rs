@@ -118,7 +118,7 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
             &format!("shoal compose exec db touch /old && shoal compose restart db >&2 && {marks}"),
             "/rows/a /files/a /unnamed/a",
         )?;
-        run("shoal compose exec db test -e /old")?.failure(1)?;
+        run("shoal compose exec db test -e /old")?.success()?;
 
         says(&format!("shoal down >&2 && shoal up db >&2 && {marks}"), "/rows/a /files/a /unnamed/a")?;
         says("shoal compose run dump touch /dumps/kept", "")?;

@@ -63,13 +63,21 @@ fn edits_reach_a_writable_directory_and_no_write_of_a_task_is_lost() -> anyhow::
         project.says(&format!("{web} sh -c 'cd /code; {}; cat code'", edit("task", "both own static/made")), "1")?;
         project.says("shoal compose exec -T front cat /static/css /static/made", "1 task")?;
 
-        // A restart takes edited files, but no setting, and no file of another path.
         let read = format!("{web} sh -c 'cd /code; cat code both own /conf /run/secrets/key; echo $MODE'");
-        let said = project.run(&format!("{}; MODE=debug shoal compose restart 2>&1", edit("2", all)))?.success()?;
+        let said = project.run(&format!("cp -r . ../second; {}; WORD=w shoal up 2>&1", edit("2", all)))?.success()?;
         ensure!(said.contains(r#"a task has written "/code/both""#), "{said}");
         project.says(&read, "2 task task 2 2 live")?;
-        let said = project.run("echo dev >dev.conf; CONF=dev shoal compose restart web 2>&1")?.success()?;
-        ensure!(said.contains("keeps what its last deploy has put at /conf"), "{said}");
+
+        // A restart keeps the container, and takes nothing from a checkout that still has the old secret.
+        let (front, ids) = ("shoal compose exec -T front", "shoal compose ps -q; shoal stack history shop | wc -l");
+        let before =
+            project.run(&format!("{front} sh -c 'echo kept >/outside; touch /dev/shm/process'; {ids}"))?.success()?;
+        let said = project.run("cd ../second; MODE=debug shoal compose -p shop restart -t 1 2>&1")?.success()?;
+        ensure!(said.contains("'shoal up' sends edits"), "{said}");
+        project.says(&format!("{front} sh -c 'cat /outside; ls /dev/shm'"), "kept")?;
+        project.says(&read, "2 task task 2 2 live")?;
+        ensure!(project.run(ids)?.success()? == before);
+        project.run("shoal audit | grep RestartTask | grep shop_front.1")?.success()?;
         project.says(
             &format!("echo 3 >app/code; WORD=w shoal compose run -T web cat /code/code </dev/null; {read}"),
             "2 2 task task 2 2 live",

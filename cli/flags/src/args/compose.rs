@@ -31,11 +31,11 @@ pub enum Verb {
     Run(Run),
     /// Copy files between a service and this machine
     Cp(Cp),
-    /// Give services new tasks, as an update would; send the mounted files, secrets and configs that you have edited
-    Restart(Services),
+    /// Restart the containers of services, one at a time; they keep their files, and only 'up' sends edits
+    Restart(Restart),
     /// End the tasks of services until 'start' or 'up'
     Stop(Services),
-    /// Start services that 'stop' has ended; send the mounted files, secrets and configs that you have edited
+    /// Start services that 'stop' has ended, as they are deployed
     Start(Services),
     /// Show the merged file, as 'up' reads it
     Config(Config),
@@ -65,6 +65,15 @@ pub struct Services {
     /// Services, by their keys in the file (default: all)
     #[arg(value_name = "SERVICE")]
     pub keys: Vec<String>,
+}
+
+#[derive(Debug, Args)]
+pub struct Restart {
+    /// Seconds between the stop signal and SIGKILL (default: the service's stop_grace_period)
+    #[arg(short, long, value_name = "SECONDS")]
+    pub timeout: Option<u64>,
+    #[command(flatten)]
+    pub services: Services,
 }
 
 #[derive(Debug, Args)]

@@ -15,6 +15,7 @@ use std::{
     io::{IsTerminal as _, stdin, stdout},
     path::Path,
     process::ExitCode,
+    time::Duration,
 };
 
 use super::{files::failed, find, up::up};
@@ -27,7 +28,7 @@ use crate::{
     failure::{Exit, Failure},
     out,
 };
-use life::{Also, Files};
+use life::Also;
 use project::Project;
 
 pub(in crate::command) async fn run(
@@ -47,8 +48,11 @@ pub(in crate::command) async fn run(
         Verb::Config(a) => config(&flags, &a),
         Verb::Down(a) => down::down(&project().await?, &a).await,
         Verb::Stop(a) => life::stop(&project().await?, &a.keys).await,
-        Verb::Start(a) => life::start(&project().await?, &a.keys, Also::Ended, Files::Edited).await,
-        Verb::Restart(a) => life::start(&project().await?, &a.keys, Also::All, Files::Edited).await,
+        Verb::Start(a) => life::start(&project().await?, &a.keys, Also::Ended).await,
+        Verb::Restart(a) => {
+            let also = Also::All { grace: a.timeout.map(Duration::from_secs) };
+            life::start(&project().await?, &a.services.keys, also).await
+        }
         Verb::Ps(a) => ps::print(&project().await?, &a).await,
         Verb::Cp(a) => copy(daemon, &project().await?, &a).await,
         Verb::Logs(mut a) => {

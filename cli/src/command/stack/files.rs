@@ -143,22 +143,6 @@ impl StackFiles {
         Ok((loaded, stack, draft))
     }
 
-    /// Like [`Self::project`] without notes. Only the secrets and configs that these services have from files get their content.
-    pub(super) fn mounted(&self, services: &[&str]) -> Result<(Loaded, Stack, Draft), Failure> {
-        let (loaded, stack) = self.named()?;
-        let project = &stack.project;
-        let own = || project.services.iter().filter(|(name, _)| services.contains(&name.as_str())).map(|(_, it)| it);
-        let secrets = own().flat_map(|it| &it.secrets).filter_map(|it| project.secrets.get(&it.source.value));
-        let configs = own().flat_map(|it| &it.configs).filter_map(|it| project.configs.get(&it.source.value));
-        let needed = Vec::from_iter(secrets.chain(configs).filter(|it| it.file.is_some()));
-        let content = |file: &Spanned<Payload>| match needed.iter().any(|it| std::ptr::eq(*it, file)) {
-            true => file.read(&file.at, &loaded.variables, &read),
-            false => Ok(Vec::new()),
-        };
-        let draft = draft(&stack, &content);
-        Ok((loaded, stack, draft))
-    }
-
     /// Returns a warning for each bind mount from the stack's directory or the user's home. `./site` and `~/site` have
     /// become paths of this machine, which a remote cluster is unlikely to have.
     pub(super) fn local_binds(&self, request: &pb::DeployStackRequest) -> Vec<String> {

@@ -6,7 +6,6 @@ mod absolute;
 mod build;
 mod colocation;
 mod defaults;
-pub(super) mod edited;
 mod ended;
 mod executable;
 mod found;

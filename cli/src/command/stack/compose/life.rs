@@ -1,24 +1,28 @@
 //! `compose stop`, `start` and `restart`.
 
 use futures::future::{join_all, try_join_all};
-use shoal_client::{Client, projects, services, slots, state::TaskExt as _, wait::tasks};
-use shoal_common::{service::ServiceSpec, setting::SENT_FILES};
+use shoal_client::{Client, projects, restart, services, slots, state::TaskExt as _, wait::tasks};
+use shoal_common::{
+    service::{Mode, ServiceSpec},
+    setting::SENT_FILES,
+    task::TaskState,
+};
 use shoal_compose::Condition;
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeSet, time::Duration};
 use tokio::sync::watch;
 
 use super::project::Project;
 use crate::{
-    command::{
-        report_all,
-        stack::{copies, remove, up::edited::Edited},
-    },
+    command::{report_all, stack::remove},
     failure::{Exit, Failure},
     out,
     progress::follow::follow,
 };
+
+/// How much longer than its stop and its health checks a restarted task may take. Its host drains it, and judges it, by itself.
+const RESTART_MARGIN: Duration = Duration::from_secs(120);
 
 fn runs_once(spec: &pb::ServiceSpec) -> bool {
     spec.job.as_ref().is_some_and(|job| job.schedule.is_empty())
@@ -40,7 +44,7 @@ async fn unfinished(project: &Project, keys: &[String]) -> Result<Vec<pb::Servic
         let is_over = runs_once(spec)
             && !projects::is_stopped(spec)
             && service.waits_for.is_empty()
-            && (has_completed(service) || slots::has_ended(service, &slots::tasks(&project.client, service).await?));
+            && (has_completed(service) || has_ended(service, &slots::tasks(&project.client, service).await?));
         if !is_over {
             specs.push(spec.clone());
         } else if !keys.is_empty() {
@@ -54,6 +58,13 @@ async fn unfinished(project: &Project, keys: &[String]) -> Result<Vec<pb::Servic
 
 fn has_completed(service: &pb::Service) -> bool {
     service.spec.as_ref().is_some_and(runs_once) && service.completed >= service.wanted.max(1)
+}
+
+/// Whether no slot of a job gets another task. Some may have completed, and others have used up their attempts.
+fn has_ended(job: &pb::Service, tasks: &[pb::Task]) -> bool {
+    let count = |state: pb::SlotState| tasks.iter().filter(|task| task.slot_state() == state).count();
+    let (completed, ended) = (count(pb::SlotState::Completed), count(pb::SlotState::Ended));
+    slots::has_ended(job, tasks) || (completed > 0 && completed + ended >= job.wanted as usize)
 }
 
 /// Does `work` for all services at once, except that each waits for those that it depends on. With `is_reverse`, it waits for
@@ -122,55 +133,54 @@ async fn stop_one(client: &Client, spec: &pb::ServiceSpec) -> Result<(), Failure
     services::change(client, &spec.name, false, forget).await.map(drop)
 }
 
-/// Which services get new tasks, besides the stopped ones.
+/// Which services are started again, besides the stopped ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Also {
     /// Those that `up` would start again.
     EndedServers,
     Ended,
-    All,
-}
-
-/// Which mounted files, secrets and configs the new tasks get.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Files {
-    Deployed,
-    Edited,
+    /// `grace` replaces the time in which a running container has to stop.
+    All {
+        grace: Option<Duration>,
+    },
 }
 
 /// Each service waits only for those that it depends on, because one may need another without saying so. As in Compose, `start`
 /// starts these too, and `restart` does not.
-pub(super) async fn start(project: &Project, keys: &[String], also: Also, files: Files) -> Result<(), Failure> {
+pub(super) async fn start(project: &Project, keys: &[String], also: Also) -> Result<(), Failure> {
     if project.services(keys)?.is_empty() {
         return Err(Failure::new(Exit::NotFound, "there is nothing to start: deploy it with 'shoal up'"));
     }
-    let (named, keys) =
-        (project.services(keys)?, &if also == Also::All { keys.to_vec() } else { project.with_dependencies(keys) });
+    let (named, keys) = (
+        project.services(keys)?,
+        &if matches!(also, Also::All { .. }) { keys.to_vec() } else { project.with_dependencies(keys) },
+    );
     let (client, all) = (&project.client, unfinished(project, keys).await?);
     let due = all.iter().map(|it| is_due(client, it, if named.contains(&it.name) { also } else { Also::EndedServers }));
     let due = try_join_all(Vec::from_iter(due)).await?;
     let specs = &Vec::from_iter(all.into_iter().zip(due).filter_map(|(spec, is_due)| is_due.then_some(spec)));
-    let versions = services::list(client, &[]).await?.into_iter().map(|it| (it.id, it.spec_version));
-    let versions = &BTreeMap::from_iter(versions);
-    // A restart may be urgent, so it goes on without files that cannot be sent.
-    let (edited, unsent) = match send_edited(project, keys, specs, also, files).await {
-        Ok(edited) => (edited, None),
-        Err(why) => (Edited::default(), Some(Failure { message: format!("edited files were not sent: {why}"), ..why })),
-    };
-    let edited = &edited;
+    if also != Also::EndedServers && specs.iter().any(|spec| has_files(project, spec)) {
+        out::note("the services keep the files, secrets and configs of their last deploy; 'shoal up' sends edits");
+    }
     let start = |spec| async move {
         await_jobs(project, spec, specs).await?;
-        start_one(client, spec, also, edited, versions).await
+        start_one(client, spec, also).await
     };
-    let mut failures = in_order(project, specs, false, start).await;
-    if failures.is_empty() && files == Files::Edited && !specs.is_empty() {
-        let now = services::named(client, &Vec::from_iter(specs.iter().map(|it| it.name.clone()))).await?;
-        let specs = Vec::from_iter(now.iter().filter_map(|it| it.spec.as_ref()));
-        // Without the project's file, a service that is behind starts with the newer files of the others.
-        let confirmed = copies::confirm(client, project.name.as_str(), &specs).await;
-        confirmed.map_or_else(|why| failures.push(why), |others| out::warnings(&others));
-    }
-    report_all(failures.into_iter().chain(unsent).collect())
+    report_all(in_order(project, specs, false, start).await)
+}
+
+/// Whether the service has something that `up` takes from the project's files.
+fn has_files(project: &Project, spec: &pb::ServiceSpec) -> bool {
+    let is_sent = |mount: &pb::Mount| mount.r#type == "sent" || SENT_FILES.is_set(&mount.volume_labels);
+    let is_from_file = |kind: &str, name: &String| {
+        project.file.as_ref().is_none_or(|file| {
+            let declared = if kind == "secret" { &file.project.secrets } else { &file.project.configs };
+            declared.get(name).is_some_and(|it| it.file.is_some())
+        })
+    };
+    spec.container.iter().any(|container| {
+        container.mounts.iter().any(is_sent) || container.files.iter().any(|it| is_from_file(&it.kind, &it.name))
+    })
 }
 
 /// Waits for those of the `started` jobs whose completion the service needs.
@@ -195,57 +205,65 @@ async fn is_due(client: &Client, spec: &pb::ServiceSpec, also: Also) -> Result<b
     let is_due = match also {
         Also::EndedServers => slots::has_ended(&service, &tasks),
         Also::Ended => !tasks.is_empty() && tasks.iter().all(|task| task.state().is_some_and(|it| it.is_terminal())),
-        Also::All => true,
+        Also::All { .. } => true,
     };
     Ok(projects::is_stopped(spec) || (is_due && spec.job.is_none()))
 }
 
-async fn send_edited(
-    project: &Project,
-    keys: &[String],
-    specs: &[pb::ServiceSpec],
-    also: Also,
-    files: Files,
-) -> Result<Edited, Failure> {
-    let is_sent = |mount: &pb::Mount| mount.r#type == "sent" || SENT_FILES.is_set(&mount.volume_labels);
-    let has_files = |it: &pb::ContainerSpec| !it.files.is_empty() || it.mounts.iter().any(is_sent);
-    let names = specs.iter().filter(|spec| files == Files::Edited && spec.container.iter().any(has_files));
-    let names = Vec::from_iter(names.map(|spec| spec.name.as_str()));
-    if project.file.is_some() && !names.is_empty() {
-        let restarted = specs.iter().filter(|it| also == Also::All && it.job.is_none() && !projects::is_stopped(it));
-        let restarted = Vec::from_iter(restarted.map(|spec| spec.name.as_str()));
-        return Edited::send(&project.client, &project.flags, keys, &names, &restarted).await;
+async fn start_one(client: &Client, spec: &pb::ServiceSpec, also: Also) -> Result<(), Failure> {
+    let (typed, before) = (ServiceSpec::<String>::try_from(spec.clone())?, tasks(client, &spec.name, "").await?);
+    match also {
+        Also::All { grace } if !typed.is_stopped() && before.iter().any(restart::has_process) => {
+            let stop = grace.unwrap_or(typed.container.stop_grace);
+            let patience = stop.saturating_add(typed.update.long_grace()).saturating_add(RESTART_MARGIN);
+            restart_each(client, &spec.name, before, grace, patience).await?;
+        }
+        Also::All { .. } | Also::Ended | Also::EndedServers => give_tasks(client, &typed, &before).await?,
     }
-    for name in names {
-        out::note(format!(
-            "{name} keeps the files and secrets of its last deploy, because the project's file is not here"
-        ));
-    }
-    Ok(Edited::default())
+    let did = if matches!(also, Also::All { .. }) && !typed.is_stopped() { "restarted" } else { "started" };
+    out::line(format!("service {} {did}", spec.name))
 }
 
-/// `versions` are those of the services' specs when the command began.
-async fn start_one(
+/// Stops at the first task that does not come back, so that the others keep serving.
+async fn restart_each(
     client: &Client,
-    spec: &pb::ServiceSpec,
-    also: Also,
-    edited: &Edited,
-    versions: &BTreeMap<u64, u64>,
+    service: &str,
+    tasks: Vec<pb::Task>,
+    grace: Option<Duration>,
+    patience: Duration,
 ) -> Result<(), Failure> {
+    for task in restart::in_order(tasks) {
+        restart::task(client, &task, grace, patience).await?.map_err(|why| {
+            let advice = format!("the restart of {service} ends here; see 'shoal service ps {service}'");
+            Failure::new(Exit::NotConverged, format!("{why}; {advice}"))
+        })?;
+    }
+    Ok(())
+}
+
+/// Starts a service that is stopped, or of which nothing runs. `before` are its tasks.
+async fn give_tasks(client: &Client, typed: &ServiceSpec<String>, before: &[pb::Task]) -> Result<(), Failure> {
+    // A forced update would repeat a global job on the hosts where it has completed.
+    let is_partly_done = typed.starts_once()
+        && typed.job.as_ref().is_some_and(|job| job.schedule.is_none())
+        && typed.mode == Mode::Global
+        && before.iter().any(|task| task.state() == Some(TaskState::Complete))
+        && before.iter().all(|task| !task.is_up());
+    let is_last = |task: &&pb::Task| before.iter().all(|it| it.slot != task.slot || it.id <= task.id);
+    for interrupted in before.iter().filter(|task| is_partly_done && !task.is_wanted()).filter(is_last) {
+        restart::request(client, interrupted, None).await?;
+    }
     let start = |spec: &mut pb::ServiceSpec, found: &pb::Service| {
-        // A changed secret has begun to replace the tasks already.
-        let starts_once = runs_once(spec) && spec.restart.as_ref().is_some_and(|it| it.condition == "none");
+        let starts_once = runs_once(spec) && typed.starts_once() && !is_partly_done;
         let needs_force =
             !projects::is_stopped(spec) || starts_once || (found.has_completed_before && spec.job.is_none());
-        spec.forced += u64::from(needs_force && versions.get(&found.id) == Some(&found.spec_version));
+        spec.forced += u64::from(needs_force);
         projects::alter(spec, ServiceSpec::start)?;
-        edited.put_into(spec);
         Ok::<_, Failure>(())
     };
-    let (name, reply) = services::change(client, &spec.name, false, start).await?;
-    if spec.job.is_none() {
+    let (name, reply) = services::change(client, typed.name.as_str(), false, start).await?;
+    if typed.job.is_none() {
         follow(client, &name, reply.id, reply.version, &Wait { quiet: true, ..Wait::default() }).await?;
     }
-    let did = if also == Also::All && !projects::is_stopped(spec) { "restarted" } else { "started" };
-    out::line(format!("service {name} {did}"))
+    Ok(())
 }

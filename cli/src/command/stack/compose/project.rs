@@ -18,7 +18,6 @@ use crate::{
 pub(super) struct Project {
     pub(super) client: Client,
     pub(super) name: Name,
-    pub(super) flags: stack::Project,
     /// `None` if the command has only the project's name.
     pub(super) file: Option<Stack>,
     /// The keys of the file's services, in all profiles.
@@ -45,7 +44,7 @@ impl Project {
         if deployed.is_none() {
             crate::out::note(format!("the cluster has no stack {name}"));
         }
-        Ok(Self { client, name, flags: flags.clone(), file, keys, deployed })
+        Ok(Self { client, name, file, keys, deployed })
     }
 
     /// The key of a service in the file.

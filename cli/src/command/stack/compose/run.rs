@@ -39,7 +39,6 @@ pub(super) async fn run(daemon: &Connection, project: stack::Project, a: &Run) -
             &project,
             &Vec::from_iter(names.iter().map(|it| project.key(it).to_owned())),
             life::Also::EndedServers,
-            life::Files::Deployed,
         )
         .await
     };

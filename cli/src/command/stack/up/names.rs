@@ -27,15 +27,6 @@ impl Names {
         }
     }
 
-    /// Like [`Self::shown`] for a path inside the project. Of any other, only the end is the same on all machines.
-    pub(super) fn of_any_checkout(&self, path: &Path) -> String {
-        let path = cleaned(&self.directory.join(path));
-        if path.starts_with(&self.directory) {
-            return self.shown(&path, false);
-        }
-        PathBuf::from_iter(path.iter().skip(path.iter().count().saturating_sub(2))).display().to_string()
-    }
-
     /// The name that a new volume for this path gets.
     pub(super) fn volume(&self, path: &Path, is_home: bool) -> String {
         format!("{}_dir-{}", self.stack, self.way(path, is_home))

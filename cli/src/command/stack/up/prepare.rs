@@ -1,7 +1,11 @@
 //! Turns a project into the request that deploys it. It builds and sends nothing.
 
 use shoal_client::{Client, projects, services, uploads};
-use shoal_common::{Reference, service::FailureAction, setting::NEVER_PULLS};
+use shoal_common::{
+    Reference,
+    service::FailureAction,
+    setting::{self, NEVER_PULLS},
+};
 use shoal_compose::{Loaded, Stack};
 use shoal_flags::args::stack::{Project, Up};
 use shoal_proto::pb;
@@ -11,7 +15,7 @@ use tonic::Code;
 use super::{
     absolute,
     build::Build,
-    colocation, defaults, edited, executable,
+    colocation, defaults, executable,
     hosts::Hosts,
     ipv6,
     layout::{Deployed, Scope},
@@ -135,7 +139,6 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     absolute::keep_deployed(&draft.specs, &mut stack, &deployed).iter().for_each(|note| notes.once(note));
     recreate::scale(&mut draft.specs, &stack, a)?;
     defaults::apply(&mut draft.specs);
-    edited::label(&mut draft.specs, &stack, &names);
     let scope = Scope { services: selection.deployed.clone() };
     let examiner = (purpose != Purpose::OneOff).then_some(&client);
     let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner).await {
@@ -157,6 +160,9 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     for spec in &mut draft.specs {
         if stack.project.services[spec.name.as_str()].up.never_pulls {
             NEVER_PULLS.turn_on(&mut spec.labels);
+        }
+        if let Some(before) = deployed.service(spec) {
+            setting::keep_retired(&before.labels, &mut spec.labels);
         }
     }
     let mut warnings = hosts.partial_views(&draft.specs);

@@ -184,8 +184,8 @@ impl State {
     ) -> Deploy {
         // The fields that are left out concern only this deploy, and the next one must count as equal.
         let StackSpec { networks, files, mut services, policies, is_partial, is_for_one_off, .. } = whole;
-        // A restart gives its services as the cluster has them: perhaps stopped, with versions of files that will be gone, and with
-        // only the dependencies among them.
+        // The client of release 0.4 deploys with `compose restart`, and gives the services as the cluster has them: perhaps stopped,
+        // with versions of files that will be gone, and with only the dependencies among them.
         let last =
             last.filter(|_| asked.is_partial && asked.project.is_none() && self.level >= migration::NAMES_COPIES);
         for (own, last) in services.iter_mut().filter_map(|own| Some((own, last?))) {
@@ -220,7 +220,7 @@ impl State {
 }
 
 impl StackSpec {
-    /// No rollback should stop at what a one-off has needed, or at the edited secret of a restart.
+    /// No rollback should stop at what a one-off has needed, or at a secret that the client of release 0.4 has sent alone.
     pub(in crate::apply) fn is_release(&self) -> bool {
         !self.is_partial || !(self.services.is_empty() || self.is_for_one_off)
     }
