@@ -181,6 +181,19 @@ pub struct RouteCheck {
     pub is_h2c: bool,
     /// Whether the version that the task replaces has answered it.
     pub old_passes: bool,
+    /// The route, if that version has answered below 400. The task then must not have [lost the page](is_page_lost).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found_at: Option<Route>,
+}
+
+/// Whether a visitor gets the page, or is sent on to another.
+pub fn is_page_found(status: u32) -> bool {
+    (1..400).contains(&status)
+}
+
+/// A wrong list of hosts, wrong permissions and an empty document root give these statuses.
+pub fn is_page_lost(status: u32) -> bool {
+    matches!(status, 400 | 403 | 404)
 }
 
 impl Route {
@@ -193,13 +206,28 @@ impl Route {
             Check::Off => return None,
         };
         let (host, path) = (self.host.example(), path.to_owned());
-        Some(RouteCheck { host, path, port: self.port?, is_h2c: self.is_h2c, old_passes: false })
+        Some(RouteCheck { host, path, port: self.port?, is_h2c: self.is_h2c, old_passes: false, found_at: None })
     }
 
     /// That request as it is sent to a proxy.
     pub fn request_at_proxy(&self) -> Option<RouteCheck> {
         let (request, prefix) = (self.request()?, if self.options.strips { &self.path } else { "" });
         Some(RouteCheck { path: format!("{prefix}{}", request.path), ..request })
+    }
+
+    /// Whether a page that `old` had must still be there. Behind another guard, a program may rightly refuse the check.
+    pub fn continues(&self, old: &Route) -> bool {
+        self.has_address_of(old) && old.port.is_some() && self.options.guard == old.options.guard
+    }
+
+    /// Tells a user how to give up the page that the check asks for.
+    pub fn how_to_give_up_page(&self) -> String {
+        // A stack file has other names for secrets and configs, and a long list of subnets may be cut off.
+        let how = match self.files().next().is_none() && self.options.guard.is_open() {
+            true => format!("write the route as '{}'", Self { check: Check::Off, ..self.clone() }),
+            false => format!("give the route {} check=none", self.address()),
+        };
+        format!("if that is intended, {how}, or name another page with check=/PATH")
     }
 
     /// The secrets and configs that the route names.

@@ -217,6 +217,7 @@ impl Call {
             Call::ControlMoveData => (Local, Somewhere(Deploy)),
             Call::ControlDeployStack => (Local, Somewhere(Deploy)),
             Call::ControlRollBackStack => (Local, Somewhere(Deploy)),
+            Call::ControlFailRelease => (Local, Somewhere(Deploy)),
             Call::ControlRemoveStack => (Local, Somewhere(Deploy)),
             Call::ControlListStacks => (Forwarder, Somewhere(View)),
 

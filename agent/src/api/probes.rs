@@ -149,7 +149,7 @@ impl node_probes_server::NodeProbes for Probes {
         let pb::CheckTaskRequest { task, routes } = request.into_inner();
         let routes = routes.into_iter().take(MAX).map(TryInto::try_into).collect::<Result<Vec<_>, _>>();
         let routes = routes.map_err(|invalid| Status::invalid_argument(chain(&invalid)))?;
-        Ok(Response::new(pb::CheckTaskReply { passed: release::check(&self.host, WorkloadId(task), &routes).await }))
+        Ok(Response::new(release::check(&self.host, WorkloadId(task), &routes).await))
     }
 
     async fn sample_answers(

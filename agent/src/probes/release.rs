@@ -52,21 +52,26 @@ pub(crate) fn unanswered(check: &RouteCheck, why: &str) -> String {
 }
 
 /// Whether a running task passes each of these checks. Without any: whether it passes its health check, if it has one.
-pub(crate) async fn check(host: &Host, id: WorkloadId, routes: &[RouteCheck]) -> Vec<bool> {
+pub(crate) async fn check(host: &Host, id: WorkloadId, routes: &[RouteCheck]) -> pb::CheckTaskReply {
     if !routes.is_empty() {
         // A task that is only busy must not release its successors from the check.
         let passes = |check| async move {
-            let status = timeout(SERVING_TIMEOUT, status(host, id, check, SERVING_TIMEOUT * 2)).await;
-            status.map_or(true, |status| status.is_ok_and(|status| status < 500))
+            match timeout(SERVING_TIMEOUT, status(host, id, check, SERVING_TIMEOUT * 2)).await {
+                Ok(Ok(status)) => (status < 500, u32::from(status)),
+                Ok(Err(_)) => (false, 0),
+                Err(_) => (true, 0),
+            }
         };
-        return join_all(Vec::from_iter(routes.iter().map(passes))).await;
+        let (passed, statuses) = join_all(Vec::from_iter(routes.iter().map(passes))).await.into_iter().unzip();
+        return pb::CheckTaskReply { passed, statuses };
     }
     let container = containers::id(id);
-    vec![match host.runtime().status(&container).map(|status| status.probe) {
+    let has_passed = match host.runtime().status(&container).map(|status| status.probe) {
         Ok(Some(probe)) => run_command(host.runtime(), &container, probe.args, probe.timeout).await.is_ok(),
         Ok(None) => true,
         Err(_) => false,
-    }]
+    };
+    pb::CheckTaskReply { passed: vec![has_passed], statuses: Vec::new() }
 }
 
 /// The samples of this host's proxy. `None` if it has none, or the service has no route.

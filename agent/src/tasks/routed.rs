@@ -1,7 +1,11 @@
 //! A routed task has started only when its ports are open, and it has answered the checks of its routes. It is not asked
 //! again after that.
 
-use shoal_common::{WorkloadId, assignment::TaskAssignment};
+use shoal_common::{
+    WorkloadId,
+    assignment::TaskAssignment,
+    route::{RouteCheck, is_page_lost},
+};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -88,20 +92,46 @@ async fn ask(host: &Host, id: WorkloadId, task: &TaskAssignment) -> Reached {
     }
     // A route may have been removed since the task was created.
     for check in task.start_checks.routes.iter().filter(|check| task.route_ports.contains_key(&check.port)) {
-        let why = |status: u16| unanswered(check, &format!("it answers with {status}"));
-        match status(host, id, check, ANSWER_TIMEOUT).await {
-            Ok(..500) => {}
-            Ok(status) if check.old_passes && !(502..=504).contains(&status) => return Reached::Broken(why(status)),
-            Ok(status) => return Reached::Unready(why(status)),
-            Err(why) => return Reached::Unready(why),
+        let reached =
+            status(host, id, check, ANSWER_TIMEOUT).await.map_or_else(Reached::Unready, |it| judge(check, it));
+        if reached != Reached::Fully {
+            return reached;
         }
     }
     Reached::Fully
 }
 
+fn judge(check: &RouteCheck, status: u16) -> Reached {
+    let why = unanswered(check, &format!("it answers with {status}"));
+    match (status, &check.found_at) {
+        (_, Some(route)) if is_page_lost(status.into()) => {
+            Reached::Broken(format!("{why}, unlike the old version; {}", route.how_to_give_up_page()))
+        }
+        (..500, _) => Reached::Fully,
+        _ if check.old_passes && !(502..=504).contains(&status) => Reached::Broken(why),
+        _ => Reached::Unready(why),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use shoal_common::route::Route;
+
+    #[test]
+    fn a_task_must_not_lose_a_page_that_the_old_version_has() {
+        let route: Route = "a.test:80".parse().unwrap();
+        let passed = RouteCheck { old_passes: true, ..route.request().unwrap() };
+        let found = RouteCheck { found_at: Some(route), ..passed.clone() };
+        for status in [200, 302, 401, 410, 429] {
+            assert_eq!(judge(&found, status), Reached::Fully, "{status}");
+        }
+        for status in [400, 403, 404] {
+            assert_eq!(judge(&passed, status), Reached::Fully, "{status}");
+            let Reached::Broken(why) = judge(&found, status) else { panic!("{status} passes") };
+            assert!(why.contains("'host=a.test,port=80,check=none'"), "{why}");
+        }
+    }
 
     #[test]
     fn only_errors_without_a_break_end_the_wait_badly() {

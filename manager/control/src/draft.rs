@@ -139,7 +139,7 @@ fn text_bytes(change: &TaskChange) -> usize {
         | TaskChange::Shutdown { why, .. } => why.len(),
         TaskChange::Claim { volumes, .. } => volumes.iter().map(|(at, name)| at.len() + name.as_str().len()).sum(),
         TaskChange::NameTask { hostname, .. } => hostname.len(),
-        TaskChange::NoteAnswered { routes, .. } => routes.iter().map(String::len).sum(),
+        TaskChange::NoteAnswered { routes, found, .. } => routes.iter().chain(found).map(String::len).sum(),
         TaskChange::Prepare { .. }
         | TaskChange::CancelPreparation { .. }
         | TaskChange::Prove { .. }

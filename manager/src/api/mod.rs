@@ -178,6 +178,10 @@ impl control_server::Control for Control {
         answer!(self, stack::roll_back, for caller of r)
     }
 
+    async fn fail_release(&self, r: Request<pb::FailReleaseRequest>) -> Answer<pb::FailReleaseReply> {
+        answer!(self, stack::fail_release, for caller of r)
+    }
+
     async fn remove_stack(&self, r: Request<pb::RemoveStackRequest>) -> Answer<pb::StackReply> {
         answer!(self, stack::remove, for caller of r)
     }

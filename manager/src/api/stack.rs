@@ -31,6 +31,9 @@ use super::{
 };
 use crate::{Manager, refusal::Refusal};
 
+/// The size of all URLs that the state keeps for a failed release.
+const FOUND_MAX_BYTES: usize = 256 << 10;
+
 /// Names of networks are resolved in the newest state, because the request may refer to networks that were just created.
 pub(super) async fn deploy(
     manager: &Manager,
@@ -134,6 +137,23 @@ pub(super) async fn roll_back(
     Ok(pb::StackReply { dependencies, warnings, ..changes(reply).ok_or_else(|| reused(request))? })
 }
 
+pub(super) async fn fail_release(
+    manager: &Manager,
+    caller: Caller,
+    asked: pb::FailReleaseRequest,
+) -> Result<pb::FailReleaseReply, Refusal> {
+    let request = request(&asked.request_id, caller, Call::ControlFailRelease, &asked)?;
+    let bytes: usize = asked.found_before.iter().map(String::len).sum();
+    if bytes > FOUND_MAX_BYTES {
+        let expected = format!("at most {FOUND_MAX_BYTES} bytes of URLs");
+        return Err(Invalid::new("found_before", format!("{bytes} bytes"), expected).into());
+    }
+    let found_before = BTreeSet::from_iter(asked.found_before);
+    let command = Command::FailRelease { name: asked.name.parse()?, release: asked.release, found_before };
+    write(manager, caller, request, command).await?;
+    Ok(pb::FailReleaseReply {})
+}
+
 pub(super) async fn remove(
     manager: &Manager,
     caller: Caller,
@@ -172,6 +192,7 @@ fn shown(state: &State, name: &Name, stack: &Stack) -> pb::Stack {
         let files = stack.files.iter().filter(|key| key.0 == kind && state.files.contains_key(*key));
         files.map(|(_, name)| name.to_string()).collect()
     };
+    let found_before = state.deploys.get(name).and_then(|it| it.found_before_failure.clone());
     pb::Stack {
         name: name.to_string(),
         created_ms: stack.created.0,
@@ -188,6 +209,7 @@ fn shown(state: &State, name: &Name, stack: &Stack) -> pb::Stack {
         releases: Vec::new(),
         project: state.standing_deploy(name).and_then(|it| it.project.clone()).map(Into::into),
         copies: Vec::new(),
+        found_before: found_before.into_iter().flatten().collect(),
     }
 }
 

@@ -1,7 +1,10 @@
 //! Fetches the evidence that updates need from the hosts. [`shoal_control::release`] makes the decisions.
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
-use shoal_common::{LogIndex, ServiceId, TaskId, Timestamp, route::RouteCheck};
+use shoal_common::{
+    Level, LogIndex, ServiceId, TaskId, Timestamp,
+    route::{RouteCheck, is_page_found},
+};
 use shoal_control::release::{self, Answers, Comparison, OLD_TASK_TIMEOUT};
 use shoal_diagnosis::trace::url::Url;
 use shoal_proto::pb;
@@ -91,30 +94,41 @@ impl Followed<'_> {
             let (state, service) = (&state, &service);
             let old = release::old_tasks_to_ask(service, state).take(OLD_TASKS_ASKED);
             let asked = Vec::from_iter(old.map(|task| self.answered_by(state, service, task)));
-            let routes = match (release::lacks_precedents(service), asked.is_empty()) {
-                (true, _) => answered_by_others(state, service).await,
+            let answers: Vec<(String, bool)> = match (release::lacks_precedents(service), asked.is_empty()) {
+                (true, _) => answered_by_others(state, service).await.into_iter().map(|it| (it, false)).collect(),
                 (false, false) => join_all(asked).await.into_iter().flatten().collect(),
                 (false, true) => return,
             };
-            if self.propose(vec![TaskChange::NoteAnswered { service: service.id, started: self.key.2, routes }]).await {
+            let found = answers.iter().filter(|it| it.1 && state.level >= Level::V0_5).map(|it| it.0.clone()).collect();
+            let routes = answers.into_iter().map(|it| it.0).collect();
+            let noted = TaskChange::NoteAnswered { service: service.id, started: self.key.2, routes, found };
+            if self.propose(vec![noted]).await {
                 return;
             }
             sleep(PAUSE).await;
         }
     }
 
-    /// The addresses of the routes that an old task answers.
-    async fn answered_by(self, state: &State, service: &Service, old: &Task) -> Vec<String> {
+    /// The addresses of the routes that an old task answers, each with whether it does so below 400.
+    async fn answered_by(self, state: &State, service: &Service, old: &Task) -> Vec<(String, bool)> {
         let (addresses, checks): (Vec<_>, Vec<_>) = release::requests_for(service, old).into_iter().unzip();
         let routes = checks.iter().cloned().map(Into::into).collect();
         let asked = Instant::now();
-        let mut passed = self.check(state, old, routes, OLD_TASK_TIMEOUT - PROXY_TIMEOUT).await;
+        let pb::CheckTaskReply { mut passed, mut statuses } =
+            self.check(state, old, routes, OLD_TASK_TIMEOUT - PROXY_TIMEOUT).await;
         if passed.is_empty() {
             // The task may still serve, although its host's daemon does not answer.
-            let each = checks.iter().map(|check| passes_through_a_proxy(state, old, check, asked + OLD_TASK_TIMEOUT));
-            passed = join_all(Vec::from_iter(each)).await;
+            let each = checks.iter().map(|check| status_through_another(state, old, check, asked + OLD_TASK_TIMEOUT));
+            for (address, status) in addresses.iter().zip(join_all(Vec::from_iter(each)).await) {
+                passed.push(status.is_some_and(|status| status < 500));
+                // The check of a route with a path may lie outside of that path, where another service answers.
+                statuses.push(status.filter(|_| !address.contains('/')).map_or(0, u32::from));
+            }
         }
-        addresses.into_iter().zip(passed).filter_map(|(address, has_passed)| has_passed.then_some(address)).collect()
+        // A host of 0.4 sends no statuses.
+        let is_found = |nth: usize| statuses.get(nth).copied().is_some_and(is_page_found);
+        let answered = addresses.into_iter().zip(passed).enumerate().filter(|(_, (_, has_passed))| *has_passed);
+        answered.map(|(nth, (address, _))| (address, is_found(nth))).collect()
     }
 
     /// Asks for one health check of each new task. Without a success, the task is only watched for longer.
@@ -129,9 +143,9 @@ impl Followed<'_> {
             // A task that has ended meanwhile proves nothing.
             let Some((after, _)) = self.now() else { return };
             let mut proofs = Vec::new();
-            for (task, passed) in due.iter().zip(results) {
+            for (task, reply) in due.iter().zip(results) {
                 let serves = after.tasks.get(&task.id).is_some_and(|task| task.is_serving());
-                proofs.extend((serves && passed == [true]).then_some(TaskChange::Prove { task: task.id }));
+                proofs.extend((serves && reply.passed == [true]).then_some(TaskChange::Prove { task: task.id }));
             }
             self.propose(proofs).await;
             sleep(PAUSE).await;
@@ -139,15 +153,18 @@ impl Followed<'_> {
     }
 
     /// The results of `CheckTask`. There are none if the host does not answer.
-    async fn check(self, state: &State, task: &Task, routes: Vec<pb::RouteCheck>, limit: Duration) -> Vec<bool> {
-        let Some(node) = task.node else { return Vec::new() };
+    async fn check(
+        self,
+        state: &State,
+        task: &Task,
+        routes: Vec<pb::RouteCheck>,
+        limit: Duration,
+    ) -> pb::CheckTaskReply {
+        let Some(node) = task.node else { return pb::CheckTaskReply::default() };
         let request = pb::CheckTaskRequest { task: task.id.0, routes };
         let call = async { answer(connect(self.manager, state, node).await?.check_task(request)).await };
         let reply = within(limit, call).await;
-        reply
-            .inspect_err(|why| tracing::info!(task = %task.id, "cannot check a task: {why}"))
-            .unwrap_or_default()
-            .passed
+        reply.inspect_err(|why| tracing::info!(task = %task.id, "cannot check a task: {why}")).unwrap_or_default()
     }
 
     async fn compare_versions(self) {
@@ -199,9 +216,10 @@ async fn answered_by_others(state: &State, service: &Service) -> BTreeSet<String
     set.map(|((it, _), _)| it.address.clone()).collect()
 }
 
-async fn passes_through_a_proxy(state: &State, old: &Task, check: &RouteCheck, deadline: Instant) -> bool {
-    let Some(node) = proxies::asked(state).find(|node| Some(node.id) != old.node) else { return false };
-    status_through(state, node, check, deadline).await.is_some_and(|status| status < 500)
+/// What a task answers through the proxy of another host than that of `old`.
+async fn status_through_another(state: &State, old: &Task, check: &RouteCheck, deadline: Instant) -> Option<u16> {
+    let node = proxies::asked(state).find(|node| Some(node.id) != old.node)?;
+    status_through(state, node, check, deadline).await
 }
 
 /// What a task answers through this host's proxy.

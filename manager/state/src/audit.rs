@@ -145,7 +145,7 @@ impl State {
             Command::RemoveService { service: id } => service(id),
             Command::RestartTask { task, .. } => self.workload_name(*task),
             Command::RebalanceServices { services } => listed(services.iter().map(service)),
-            Command::DeployStack { name, .. } | Command::RollBackStack { name, .. } | Command::RemoveStack { name } => {
+            Command::DeployStack { name, .. } | Command::RollBackStack { name, .. } | Command::FailRelease { name, .. } | Command::RemoveStack { name } => {
                 name.to_string()
             }
             Command::CreateNetwork { spec } => spec.name.to_string(),

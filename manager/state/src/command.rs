@@ -357,6 +357,13 @@ pub enum Command {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         to: Option<u64>,
     },
+    /// `shoal up` has seen this release fail. Skipped unless it is the stack's last one.
+    FailRelease {
+        name: Name,
+        release: u64,
+        /// See [`crate::state::Deploys::found_before_failure`].
+        found_before: std::collections::BTreeSet<String>,
+    },
     RemoveStack {
         name: Name,
     },

@@ -24,7 +24,7 @@ use shoal_common::{
 };
 
 use crate::{
-    command::{Command, StackService, StackSpec, TaskReport},
+    command::{Command, StackService, StackSpec, TaskChange, TaskReport},
     reply::Rejection,
     state::State,
 };
@@ -68,10 +68,15 @@ impl Command {
                 }
             }
             Self::RestartTask { task: _, grace: _ } => Level::V0_5,
+            Self::FailRelease { name: _, release: _, found_before: _ } => Level::V0_5,
 
             // A new variant of one of their parts fails a test, until it has its level here.
-            Self::Orchestrate { changes: _ }
-            | Self::ChangeData { change: _ }
+            Self::Orchestrate { changes } => {
+                let is_new =
+                    |it: &TaskChange| matches!(it, TaskChange::NoteAnswered { found, .. } if !found.is_empty());
+                if changes.iter().any(is_new) { Level::V0_5 } else { Level::OLDEST }
+            }
+            Self::ChangeData { change: _ }
             | Self::ChangeRoutes { change: _ }
             | Self::ChangeSnapshots { change: _ }
             | Self::UpdateNode { node: _, availability: _, role: _, labels_add: _, labels_remove: _ }

@@ -102,14 +102,16 @@ pub(super) fn route_ports(ports: &BTreeMap<u32, u32>) -> Result<BTreeMap<u16, u1
 impl TryFrom<pb::RouteCheck> for RouteCheck {
     type Error = Invalid;
     fn try_from(c: pb::RouteCheck) -> Result<Self, Invalid> {
-        let pb::RouteCheck { host, path, port: number, is_h2c, old_passes } = c;
-        Ok(Self { host: host.parse()?, path, port: port("port", number)?, is_h2c, old_passes })
+        let pb::RouteCheck { host, path, port: number, is_h2c, old_passes, found_at } = c;
+        let found_at = if found_at.is_empty() { None } else { Some(found_at.parse()?) };
+        Ok(Self { host: host.parse()?, path, port: port("port", number)?, is_h2c, old_passes, found_at })
     }
 }
 
 impl From<RouteCheck> for pb::RouteCheck {
-    fn from(RouteCheck { host, path, port, is_h2c, old_passes }: RouteCheck) -> Self {
-        Self { host: host.into(), path, port: port.into(), is_h2c, old_passes }
+    fn from(RouteCheck { host, path, port, is_h2c, old_passes, found_at }: RouteCheck) -> Self {
+        let found_at = found_at.map(String::from).unwrap_or_default();
+        Self { host: host.into(), path, port: port.into(), is_h2c, old_passes, found_at }
     }
 }
 

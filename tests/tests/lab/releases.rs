@@ -44,6 +44,7 @@ if (release === 'late') setTimeout(() => { throw new Error('the pool is exhauste
 const server = require('http').createServer((request, answer) => {
   if (release === 'import' || release === 'hangs') return;
   for (const all = []; release === 'memory'; ) all.push(Buffer.alloc(1 << 24, 1));
+  if (release.startsWith('gone') && request.url.split('?')[0] === '/') return answer.writeHead(404).end('not found\n');
   const fails = request.url.startsWith('/broken') || release === 'errors' || (release === 'cart' && request.url.startsWith('/cart'));
   answer.writeHead(fails ? 500 : 200).end(fails ? 'failed\n' : `${release}\n`);
 }).listen(80);
@@ -241,6 +242,53 @@ fn up_fails_if_a_service_behind_a_route_breaks_it_or_a_task_fails_while_others_a
         let said = up(ends_once)?;
         ensure!(said.status.success() && said.stderr.contains("has failed once"), "{said}");
         Ok(())
+    })
+}
+
+#[test]
+fn a_release_that_loses_its_page_fails_until_its_route_says_so_and_no_rollback_returns_to_it() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 0 }, |lab| {
+        let shop = Shop::write(lab, BEHIND)?;
+        let up = |api: &str, flags: &str| shop.sh(&format!("API={api} shoal up --resolve-image never {flags}"));
+        let serves = |path: &str, text: &str| {
+            eventually(text, SETTLE_TIMEOUT, || {
+                let seen = shop.answers(path)?;
+                ensure!(seen == [text.to_owned()].into(), "{seen:?}");
+                Ok(())
+            })
+        };
+        eventually("the first deploy answers", SETTLE_TIMEOUT, || up("one", "")?.success())?;
+        serves("/", "one")?;
+
+        // The routed service does not change, so only `up` sees this. A second try does not make the release a good one.
+        for _ in 0..2 {
+            let said = up("gone", "--no-rollback")?.failure(5)?;
+            ensure!(
+                said.contains("it answers with 404") && said.contains("'host=shop.test,port=80,check=none'"),
+                "{said}"
+            );
+        }
+        up("exits", "--no-rollback")?.failure(5)?;
+        shop.sh("shoal stack rollback shop")?.success()?;
+        serves("/", "one")?;
+
+        // The managers judge a service that has the route itself.
+        shop.sh("shoal service update --route-rm shop.test shop_web")?.success()?;
+        shop.sh("shoal service update --route-add shop.test:80 --update-order start-first shop_api")?.success()?;
+        serves("/", "one")?;
+        let update = |flags: &str| shop.sh(&format!("shoal service update {flags} shop_api"));
+        let (said, seen) = shop.visited(&["/"], || update("--env-add RELEASE=gone"))?;
+        let said = said.failure(5)?;
+        ensure!(said.contains("it answers with 404") && seen == ["one".to_owned()].into(), "{seen:?}: {said}");
+        let remedy = said.split("write the route as '").nth(1).and_then(|rest| rest.split('\'').next());
+        update(&format!("--route-add {}", remedy.with_context(|| said.clone())?))?.success()?;
+        serves("/cart", "gone")?;
+
+        // A server without that page goes on deploying, and a rollback may return to it.
+        update("--route-add shop.test:80 --env-add RELEASE=gone2")?.success()?;
+        update("--env-add RELEASE=two")?.success()?;
+        shop.sh("shoal service rollback shop_api")?.success()?;
+        serves("/cart", "gone2")
     })
 }
 

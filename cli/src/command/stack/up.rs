@@ -74,8 +74,9 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     ship(&client, &mut request, &builds, &packed, a).await?;
     recreate::loaded_again(&client, &mut request, &present).await;
     let stack = request.name.clone();
-    let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request).await };
+    let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request, &present).await };
     let mut reply = deploy::send(&client, request).await?;
+    let release = answered.release_after(&reply);
     selection.amend(&mut reply.changes);
     let mut accepted = Accepted::announce(&client, reply).await?;
     accepted.services.retain(|(name, _)| selection.deployed.contains(name));
@@ -88,6 +89,9 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     let ((converged, mut failures), mut deployed) =
         (accepted.wait(&client, waits, Remedy::Later, &goes_back).await, Vec::new());
     let mut is_refuted = failures.iter().any(|(name, why)| goes_back(name, why));
+    let mut has_failed = failures
+        .iter()
+        .any(|(name, why)| why.is_of_service && accepted.changed.contains(name) && answered.had(&present, name));
     if failures.is_empty() {
         deployed =
             services::named(&client, &Vec::from_iter(accepted.services.iter().map(|(name, _)| name.clone()))).await?;
@@ -101,12 +105,16 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     }
     if failures.is_empty() && !a.wait.detach {
         failures = verify::faults(&client, &accepted, &deployed, &converged, &answered).await;
+        has_failed = failures.iter().any(|(_, why)| why.is_of_service);
         // A route of a service that has not changed may have been broken by another service.
         is_refuted = failures.iter().any(|(name, why)| {
             goes_back(name, why)
                 || answered.had(&deployed, name)
                     && accepted.changed.iter().any(|it| goes_back(it, why) && !staying.contains(name))
         });
+    }
+    if let Some(release) = release.filter(|_| has_failed) {
+        answered.fail_release(&client, &stack, release).await;
     }
     if is_refuted {
         rollback::go_back(&client, &stack, &accepted, &present, &choices, &answered, timeout).await;

@@ -9,7 +9,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_control::release::{old_tasks_to_ask, precedents, tasks_to_prove};
-use shoal_state::{Command, TaskChange};
+use shoal_state::{Command, StackService, StackSpec, TaskChange};
 
 use crate::lab::Lab;
 
@@ -88,8 +88,10 @@ fn a_new_task_must_answer_what_the_old_version_does_and_what_its_user_names() {
     assert_eq!((new_ones(&lab, web), old_tasks_to_ask(lab.service(web), &lab.state).count()), (0, 1));
     let started = lab.service(web).update.as_ref().unwrap().started;
     let routes = ["a.test".to_owned(), "c.test".to_owned()].into();
-    lab.propose(Command::Orchestrate { changes: vec![TaskChange::NoteAnswered { service: web, started, routes }] })
-        .unwrap();
+    lab.propose(Command::Orchestrate {
+        changes: vec![TaskChange::NoteAnswered { service: web, started, routes, found: [].into() }],
+    })
+    .unwrap();
     lab.settle();
     let new = lab.running(web).into_iter().find(|task| task.spec.container.image == "new").unwrap();
     let asked = new.start_checks.routes.iter().map(|check| format!("{}{}", check.host, check.path));
@@ -113,8 +115,12 @@ fn a_new_service_must_answer_what_others_answer_at_its_routes_until_it_has_serve
     assert_eq!(asked, [("a.test".to_owned(), true), ("a.test/api".to_owned(), false)]);
     assert_eq!(lab.state.tasks_of_service(new).count(), 0);
 
-    let noted =
-        TaskChange::NoteAnswered { service: new, started: service.created, routes: ["a.test".to_owned()].into() };
+    let noted = TaskChange::NoteAnswered {
+        service: new,
+        started: service.created,
+        routes: ["a.test".to_owned()].into(),
+        found: [].into(),
+    };
     lab.propose(Command::Orchestrate { changes: vec![noted] }).unwrap();
     lab.settle();
     let first = lab.in_slot(new, 1);
@@ -232,8 +238,10 @@ fn a_version_that_stays_on_its_data_is_still_checked_after_the_pause_and_in_late
         spec.container.mounts.push(Mount::new(MountSource::Volume("rows".parse().unwrap()), "/data"));
     });
     let (started, routes) = (lab.service(web).update.as_ref().unwrap().started, ["a.test".to_owned()].into());
-    lab.propose(Command::Orchestrate { changes: vec![TaskChange::NoteAnswered { service: web, started, routes }] })
-        .unwrap();
+    lab.propose(Command::Orchestrate {
+        changes: vec![TaskChange::NoteAnswered { service: web, started, routes, found: [].into() }],
+    })
+    .unwrap();
     lab.settle();
     lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
     lab.settle_in_time();
@@ -242,4 +250,79 @@ fn a_version_that_stays_on_its_data_is_still_checked_after_the_pause_and_in_late
     lab.settle();
     let task = lab.in_slot(web, 1);
     assert_eq!((task.spec.container.image.as_str(), task.start_checks.routes.len()), ("newer", 1));
+}
+
+/// The old version answers all routes below 400.
+fn note_found(lab: &mut Lab, web: ServiceId) {
+    let service = lab.service(web);
+    let started = service.update.as_ref().unwrap().started;
+    let routes = std::collections::BTreeSet::from_iter(service.spec.routes.iter().map(|route| route.address()));
+    let noted = TaskChange::NoteAnswered { service: web, started, found: routes.clone(), routes };
+    let command = Command::Orchestrate { changes: vec![noted] };
+    assert_eq!(command.level(), shoal_common::Level::V0_5);
+    lab.propose(command).unwrap();
+    lab.settle();
+}
+
+/// The routes at which the newest task of this image must not lose its page.
+fn held(lab: &Lab, web: ServiceId, image: &str) -> Vec<String> {
+    let tasks = lab.state.tasks_of_service(web).filter(|task| task.spec.container.image == image);
+    let checks = &tasks.max_by_key(|task| task.id).unwrap().start_checks.routes;
+    checks.iter().filter_map(|check| Some(check.found_at.as_ref()?.address())).collect()
+}
+
+#[test]
+fn a_new_task_must_keep_the_pages_of_routes_that_keep_their_guard() {
+    let old = ["a.test:80", "b.test:80", "host=c.test,redirect=a.test"];
+    let new = ["a.test:81", "host=b.test,port=80,allow=192.0.2.0/24", "c.test:80", "d.test:80"];
+    let mut lab = Lab::new(1);
+    let web = lab.create("web", 1, |spec| spec.routes = old.map(|route| route.parse().unwrap()).into());
+    lab.settle_in_time();
+    lab.update(web, |spec| {
+        spec.container.image = "new".to_owned();
+        spec.routes = new.map(|route| route.parse().unwrap()).into();
+    });
+    note_found(&mut lab, web);
+    assert_eq!(held(&lab, web, "new"), ["a.test"]);
+}
+
+#[test]
+fn a_version_that_stays_on_its_data_serves_without_its_page_but_the_next_one_must_have_it() {
+    use shoal_common::service::{Mount, MountSource};
+    let (mut lab, web) = updating(1, |spec| {
+        spec.routes = vec!["a.test:80".parse().unwrap()];
+        spec.update = UpdatePolicy { stays_on_data: true, ..UpdatePolicy::default() };
+        spec.container.mounts.push(Mount::new(MountSource::Volume("rows".parse().unwrap()), "/data"));
+    });
+    note_found(&mut lab, web);
+    assert_eq!(held(&lab, web, "new"), ["a.test"]);
+    lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
+    lab.settle_in_time();
+    assert_eq!((lab.update_status(web).0, held(&lab, web, "new").len()), (UpdateState::Paused, 0));
+    lab.update(web, |spec| spec.container.image = "newer".to_owned());
+    lab.settle();
+    assert_eq!(held(&lab, web, "newer"), ["a.test"]);
+}
+
+#[test]
+fn the_rollback_of_a_stack_may_lose_a_page() {
+    let mut lab = Lab::new(1);
+    let model = lab.create("model", 1, |_| {});
+    let deploy = |lab: &mut Lab, image: &str| {
+        let mut spec = ServiceSpec { name: "shop_web".parse().unwrap(), ..lab.service(model).spec.clone() };
+        (spec.container.image, spec.routes) = (image.to_owned(), vec!["a.test:80".parse().unwrap()]);
+        let services = vec![StackService { spec, networks: vec![], after: vec![], fixed: Default::default() }];
+        let (name, spec) = ("shop".parse().unwrap(), Box::new(StackSpec { services, ..StackSpec::default() }));
+        lab.propose(Command::DeployStack { name, spec, prune: false, unnamed: None, commit: None }).unwrap();
+    };
+    deploy(&mut lab, "old");
+    lab.settle_in_time();
+    let web = lab.state.find_service("shop_web").unwrap().id;
+    deploy(&mut lab, "new");
+    note_found(&mut lab, web);
+    assert_eq!(held(&lab, web, "new"), ["a.test"]);
+    lab.settle_in_time();
+    lab.propose(Command::RollBackStack { name: "shop".parse().unwrap(), to: None }).unwrap();
+    note_found(&mut lab, web);
+    assert_eq!((lab.in_slot(web, 1).spec.container.image.as_str(), held(&lab, web, "old").len()), ("old", 0));
 }

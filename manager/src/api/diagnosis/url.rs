@@ -1,7 +1,7 @@
 //! Carries out the trace of a URL. [`shoal_diagnosis::trace::url`] makes the decisions.
 
 use futures::future::join_all;
-use shoal_common::finding::Code;
+use shoal_common::{finding::Code, route::is_page_lost};
 use shoal_diagnosis::trace::url::{Routed, Url};
 use shoal_proto::pb;
 use shoal_rt::clock;
@@ -38,7 +38,7 @@ pub(super) async fn trace(
         failed.and_then(|it| it.task.as_deref()).unwrap_or_default()
     };
     reply.status = answers.iter().filter_map(|(_, it)| Some(u32::from(it.as_ref().ok()?.status))).max().unwrap_or(0);
-    reply.failed_task = Some(failed_from(500).to_owned());
+    reply.failed_task = Some(failed_from(if is_page_lost(reply.status) { 400 } else { 500 }).to_owned());
     if reply.code == Code::RouteUnanswered.as_str()
         && let Some((task, port)) = routed.task(failed_from(502))
         && let Some(address) = task.endpoints.iter().flat_map(|it| it.addresses()).find(|ip| ip.is_ipv4())

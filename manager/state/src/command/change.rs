@@ -60,7 +60,14 @@ pub enum TaskChange {
     Reject { task: TaskId, why: String },
     /// See [`crate::UpdateStatus::answered`]. Skipped unless the update that began at `started` is the present one.
     /// For a service with pending routes, `started` is the time of its creation.
-    NoteAnswered { service: ServiceId, started: Timestamp, routes: BTreeSet<String> },
+    NoteAnswered {
+        service: ServiceId,
+        started: Timestamp,
+        routes: BTreeSet<String>,
+        /// See [`crate::UpdateStatus::found`].
+        #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+        found: BTreeSet<String>,
+    },
     /// Forgets a former version. Skipped while a task that has not ended has it.
     Retire { service: ServiceId, spec_version: LogIndex },
     /// Records whether the task's host is silent, and whether the task gets traffic meanwhile.

@@ -61,7 +61,7 @@ impl Rights<'_> {
                 self.may_change_stack(name.as_str())?;
                 self.may_deploy(name.as_str(), &self.state.deploy_before(name, *to)?.spec)
             }
-            Command::RemoveStack { name } => self.may_change_stack(name.as_str()),
+            Command::FailRelease { name, .. } | Command::RemoveStack { name } => self.may_change_stack(name.as_str()),
 
             Command::CreateNetwork { spec } => self.may_lay(Object::Named(spec.name.as_str()), spec),
             Command::RemoveNetwork { network }

@@ -21,6 +21,9 @@ pub struct Deploys {
     /// Whether a service went back from the present deploy, and has been updated since.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_gone_back: bool,
+    /// Set if `up` has seen the present deploy fail: the URLs that answered below 400 before it. The next `up` has to bring them back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found_before_failure: Option<BTreeSet<String>>,
     /// The most recent earlier deploy that did not fail.
     pub before: Option<Arc<Deploy>>,
     /// The last deploys that have changed something, oldest first. Empty before level 7.
@@ -32,7 +35,7 @@ impl Deploys {
     /// Whether both differ only in what has failed or completed. The change of a single service records that.
     pub fn is_same_apart_from_outcomes(&self, other: &Self) -> bool {
         let [own, other] = [self, other].map(|deploys| {
-            let mut bare = Self { has_gone_back: false, ..deploys.clone() };
+            let mut bare = Self { has_gone_back: false, found_before_failure: None, ..deploys.clone() };
             bare.all_mut().filter(|it| !it.completed.is_empty()).for_each(|it| Arc::make_mut(it).completed.clear());
             bare
         });

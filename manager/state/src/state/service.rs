@@ -170,6 +170,9 @@ pub struct UpdateStatus {
     /// The addresses of the routes whose checks the old version has passed. `None` until it has been asked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answered: Option<BTreeSet<String>>,
+    /// Those of them that it has answered below 400. The rollback of a stack begins with an empty set, which stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found: Option<BTreeSet<String>>,
     /// Whether the update began when a service that it needs had only just restarted, and so may not have been ready.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub follows_restart: bool,

@@ -162,6 +162,7 @@ fn what_is_no_longer_in_the_file_goes_with_prune_only_and_once_the_rest_runs() {
     db.update = Some(UpdateStatus {
         good: None,
         answered: None,
+        found: None,
         follows_restart: false,
         watched_sidecars: Default::default(),
         state: UpdateState::RollbackCompleted,
@@ -374,4 +375,20 @@ fn a_rollback_to_a_partial_deploy_brings_back_the_rest_of_the_stack_too() {
     w.apply(Command::RollBackStack { name: name("shop"), to: None }).unwrap();
     let secret = w.state.files.values().next().unwrap().versions.values().next_back().unwrap();
     assert_eq!(secret.content.0, b"good");
+}
+
+#[test]
+fn a_rollback_skips_a_release_that_up_has_marked_while_it_was_the_last_one() {
+    for (release, expected) in [(2, "1"), (1, "2")] {
+        let mut w = World::three_nodes();
+        deploy(&mut w, shop("1"), false).unwrap();
+        deploy(&mut w, shop("2"), false).unwrap();
+        w.apply(Command::FailRelease { name: name("shop"), release, found_before: Default::default() }).unwrap();
+        deploy(&mut w, shop("3"), false).unwrap();
+        assert!(!w.state.deploy_has_failed(&name("shop")));
+        assert_eq!(w.state.deploys[&name("shop")].releases[1].has_failed, release == 2);
+        w.apply(Command::RollBackStack { name: name("shop"), to: None }).unwrap();
+        let secret = w.state.files.values().next().unwrap().versions.values().next_back().unwrap();
+        assert_eq!(secret.content.0, expected.as_bytes());
+    }
 }

@@ -6,11 +6,12 @@ use shoal_client::{
     Client,
     convergence::{LaterFailure, later_failure, why_ended},
     findings::last_words,
-    services, slots,
+    request_id, services, slots,
+    state::Outcome,
 };
 use shoal_common::{
     finding::Code,
-    route::{Check, Route},
+    route::{Route, is_page_found, is_page_lost},
 };
 use shoal_proto::pb;
 use std::{
@@ -32,9 +33,15 @@ const ERRORS_MAX: Duration = Duration::from_secs(20);
 const CANARY_REQUESTS: u32 = 8;
 const ASK_EVERY: Duration = Duration::from_secs(1);
 
-/// The URLs that had a good answer before the deploy, each with its status.
+/// How the stack answered before the deploy.
 #[derive(Debug, Default)]
-pub(super) struct Answered(BTreeMap<String, u32>);
+pub(super) struct Answered {
+    /// The URLs that had a good answer.
+    good: BTreeSet<String>,
+    /// The URLs that must not lose their page. They had it before the deploy, or before the failed release that it replaces.
+    found: BTreeSet<String>,
+    last_release: Option<pb::Release>,
+}
 
 enum Answer {
     /// A status below 500, or 0 if no proxy has answered.
@@ -46,34 +53,89 @@ enum Answer {
 }
 
 impl Answered {
-    /// Asks for the routes of the request.
-    pub(super) async fn now(client: &Client, request: &pb::DeployStackRequest) -> Self {
+    /// Asks for the routes of the request. `present` are the services before the deploy.
+    pub(super) async fn now(client: &Client, request: &pb::DeployStackRequest, present: &[pb::Service]) -> Self {
         let urls = BTreeSet::from_iter(request.services.iter().flat_map(urls));
-        let answers = join_all(Vec::from_iter(urls.iter().map(|url| ask(client, url)))).await;
-        let good = |(url, answer)| if let Answer::Good(status) = answer { Some((url, status)) } else { None };
-        Self(urls.into_iter().zip(answers).filter_map(good).collect())
+        let replies = join_all(Vec::from_iter(urls.iter().map(|url| trace(client, url)))).await;
+        let replies = BTreeMap::from_iter(urls.into_iter().zip(replies).filter_map(|(url, it)| Some((url, it?))));
+        let asked = pb::ListStacksRequest { stacks: vec![request.name.clone()], with_releases: true };
+        let stack = client.control().list_stacks(asked).await.ok().and_then(|it| it.into_inner().stacks.pop());
+        let new = Vec::from_iter(request.services.iter().flat_map(routes));
+        let old = Vec::from_iter(present.iter().filter_map(|it| it.spec.as_ref()).flat_map(routes));
+        Self::of(&new, &old, &replies, &stack.unwrap_or_default())
+    }
+
+    fn of(new: &[Route], old: &[Route], replies: &BTreeMap<String, pb::TraceReply>, stack: &pb::Stack) -> Self {
+        let found = |route: &Route| {
+            let url = url(route).filter(|_| old.iter().any(|old| route.continues(old)))?;
+            // A check's path may belong to another route.
+            let is_found = replies.get(&url).is_some_and(|it| it.to == route.address() && is_page_found(it.status));
+            (is_found || stack.found_before.contains(&url)).then_some(url)
+        };
+        let good = replies.iter().filter(|(_, reply)| matches!(answer(pb::TraceReply::clone(reply)), Answer::Good(_)));
+        Self {
+            good: good.map(|(url, _)| url.clone()).collect(),
+            found: new.iter().filter_map(found).collect(),
+            last_release: stack.releases.last().cloned(),
+        }
+    }
+
+    /// The number of the release that is to blame if this deploy fails. A deploy without a change cannot break a good release.
+    pub(super) fn release_after(&self, reply: &pb::StackReply) -> Option<u64> {
+        let last = self.last_release.as_ref();
+        match reply.changes.iter().all(|it| matches!(Outcome::of(it), Some(Outcome::Kept | Outcome::Left))) {
+            true => last.filter(|it| it.outcome == "failed").map(|it| it.number),
+            false => Some(last.map_or(1, |it| it.number + 1)),
+        }
+    }
+
+    /// Tells the managers, so that no rollback returns to the release.
+    pub(super) async fn fail_release(&self, client: &Client, stack: &str, release: u64) {
+        let found_before = self.found.iter().cloned().collect();
+        let request =
+            pb::FailReleaseRequest { name: stack.to_owned(), request_id: request_id(), release, found_before };
+        if let Err(status) = client.control().fail_release(request).await {
+            out::note(format!(
+                "warning: release {release} is not marked as failed, so skip it with 'shoal stack rollback --to': {}",
+                status.message()
+            ));
+        }
+    }
+
+    /// Turns an answer that has lost the page of the URL into an error.
+    fn judge(&self, route: &Route, url: &str, answer: Answer) -> Answer {
+        match answer {
+            Answer::Good(status) if is_page_lost(status) && self.found.contains(url) => {
+                Answer::Error(format!("it answers with {status}; {}", route.how_to_give_up_page()))
+            }
+            answer => answer,
+        }
+    }
+
+    fn has_url(&self, url: &str) -> bool {
+        self.good.contains(url) || self.found.contains(url)
     }
 
     /// Whether one of the routes of this service had an answer.
     pub(super) fn had(&self, all: &[pb::Service], name: &str) -> bool {
         let specs = all.iter().filter_map(|it| it.spec.as_ref()).filter(|spec| spec.name == name);
-        specs.flat_map(urls).any(|url| self.0.contains_key(&url))
+        specs.flat_map(urls).any(|url| self.has_url(&url))
     }
 
     pub(super) fn has(&self, route: &Route) -> bool {
-        url(route).is_some_and(|url| self.0.contains_key(&url))
+        url(route).is_some_and(|url| self.has_url(&url))
     }
 
     /// Asks for a canary's URL until it has probably had a request, and judges only its own answers.
     async fn canary_fault(&self, client: &Client, service: &str, route: Route) -> Option<String> {
-        let url = url(&route).filter(|url| self.0.contains_key(url))?;
+        let url = url(&route).filter(|url| self.has_url(url))?;
         let requests = CANARY_REQUESTS * 100 / route.weight.map(u32::from).filter(|weight| *weight > 0)?;
         let end = Instant::now() + ERRORS_MAX;
         loop {
             let mut fault = None;
             for _ in 0..requests {
                 if let Some(reply) = trace(client, &url).await.filter(|reply| has_failed_at(reply, service))
-                    && let Answer::Error(why) | Answer::None(why) = answer(reply)
+                    && let Answer::Error(why) | Answer::None(why) = self.judge(&route, &url, answer(reply))
                 {
                     fault = Some(why);
                 }
@@ -92,22 +154,14 @@ impl Answered {
     /// An answer with an error is only a warning if there was no good one before, because some APIs always have one at their root.
     async fn fault(&self, client: &Client, route: &Route) -> Option<String> {
         let (url, end) = (url(route)?, Instant::now() + ERRORS_MAX);
-        let was_found = self.0.get(&url).is_some_and(|status| (1..400).contains(status));
         loop {
-            let answer = match ask(client, &url).await {
-                // A wrong list of hosts, or an empty document root, looks like this.
-                Answer::Good(status @ (400 | 404)) if was_found && matches!(route.check, Check::Path(_)) => {
-                    Answer::Error(format!("it answers with {status}"))
-                }
-                answer => answer,
-            };
-            match answer {
-                Answer::Good(status @ 400..) if was_found => {
+            match self.judge(route, &url, ask(client, &url).await) {
+                Answer::Good(status @ 400..) if self.found.contains(&url) => {
                     out::note(format!("warning: {url} answered before this deploy, and now answers with {status}"));
                     return None;
                 }
                 Answer::Good(_) | Answer::Unknown => return None,
-                Answer::Error(why) if !self.0.contains_key(&url) => {
+                Answer::Error(why) if !self.has_url(&url) => {
                     out::note(format!(
                         "warning: {url} fails: {why}; if it should, give its route check=PATH or check=none"
                     ));
@@ -232,6 +286,31 @@ async fn has_ended(client: &Client, service: &pb::Service) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_route_that_had_its_page_behind_the_same_guard_can_lose_it() {
+        // The old route, its status, whether a failed release has lost the page, the new route, and whether 404 fails.
+        for (old, status, was_lost, new, fails) in [
+            ("a.test:80", 200, false, "a.test:81", true),
+            ("a.test:80", 302, false, "host=a.test,port=80,check=/up", true),
+            ("a.test:80", 200, false, "host=a.test,port=80,weight=5", true),
+            ("a.test:80", 404, true, "a.test:80", true),
+            ("a.test:80", 404, true, "host=a.test,port=80,allow=192.0.2.0/24", false),
+            ("a.test:80", 404, false, "a.test:80", false),
+            ("a.test:80", 0, false, "a.test:80", false),
+            ("a.test:80", 200, false, "a.test/api:80", false),
+            ("a.test:80", 200, false, "host=a.test,port=80,auth=users", false),
+            ("host=a.test,redirect=b.test", 308, false, "a.test:80", false),
+        ] {
+            let [old, new] = [old, new].map(|it| [it.parse::<Route>().unwrap()]);
+            let url = url(&new[0]).unwrap();
+            let reply = pb::TraceReply { to: old[0].address(), status, ..Default::default() };
+            let stack = pb::Stack { found_before: Vec::from_iter(was_lost.then(|| url.clone())), ..Default::default() };
+            let answered = Answered::of(&new, &old, &[(url.clone(), reply)].into(), &stack);
+            let judged = answered.judge(&new[0], &url, Answer::Good(404));
+            assert_eq!(matches!(judged, Answer::Error(_)), fails, "{} with {status}, then {}", old[0], new[0]);
+        }
+    }
 
     #[test]
     fn a_canary_is_blamed_only_for_its_own_tasks() {

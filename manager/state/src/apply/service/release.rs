@@ -4,8 +4,8 @@ use shoal_common::{
     LogIndex, ServiceId, TaskId, Timestamp,
     health::StartChecks,
     route::{Check, Route, RouteCheck},
-    service::ServiceSpec,
-    task::TaskState,
+    service::{ServiceSpec, UpdateState},
+    task::{Slot, TaskState},
 };
 use std::collections::BTreeSet;
 
@@ -21,6 +21,7 @@ impl State {
     pub(in crate::apply) fn start_checks(
         &self,
         service: &Service,
+        slot: Slot,
         version: LogIndex,
         spec: &ServiceSpec,
     ) -> StartChecks {
@@ -31,9 +32,17 @@ impl State {
         let update = service.unfinished_update().filter(|_| is_newest);
         let of_others = service.pending_routes.as_ref().and_then(|pending| pending.answered.as_ref());
         let answered = of_others.or(update.and_then(|update| update.answered.as_ref()));
+        // Only a task on trial has to keep the old version's pages. A slot that stays on a failed version still serves the others.
+        let trial = update.filter(|it| it.state == UpdateState::Updating && !self.has_proven(service, slot));
+        let found = trial.and_then(|it| it.found.as_ref().zip(service.spec_at(it.good?)));
         let check = |route: &Route| {
+            let was_found = found.is_some_and(|(found, good)| {
+                found.contains(&route.address()) && good.routes.iter().any(|old| route.continues(old))
+            });
+            let found_at = was_found.then(|| route.clone());
             let old_passes = answered.is_some_and(|answered| answered.contains(&route.address()));
-            Some(RouteCheck { old_passes, ..route.request()? }).filter(|_| old_passes || route.check != Check::LikeOld)
+            Some(RouteCheck { old_passes, found_at, ..route.request()? })
+                .filter(|_| old_passes || route.check != Check::LikeOld)
         };
         StartChecks { routes: spec.routes.iter().filter_map(check).collect(), grace: spec.update.grace() }
     }
@@ -85,10 +94,14 @@ impl State {
         id: ServiceId,
         started: Timestamp,
         routes: &BTreeSet<String>,
+        found: &BTreeSet<String>,
     ) -> bool {
         let Some(service) = self.services.get_mut(&id) else { return false };
         let pending = service.pending_routes.as_mut().filter(|_| service.created == started);
-        let update = service.update.as_mut().filter(|update| update.started == started);
+        let mut update = service.update.as_mut().filter(|update| update.started == started);
+        if let Some(update) = update.as_mut().filter(|it| it.answered.is_none() && it.found.is_none()) {
+            update.found = (!found.is_empty()).then(|| found.clone());
+        }
         let mut open = pending.map(|it| &mut it.answered).into_iter().chain(update.map(|it| &mut it.answered));
         open.find(|answered| answered.is_none()).map(|answered| *answered = Some(routes.clone())).is_some()
     }

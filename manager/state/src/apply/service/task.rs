@@ -42,7 +42,9 @@ impl State {
             TaskChange::Prove { task } => self.prove(*task),
             TaskChange::Refute { task } => self.refute(*task),
             TaskChange::Reject { task, why } => self.reject(entry, *task, why),
-            TaskChange::NoteAnswered { service, started, routes } => self.note_answered(*service, *started, routes),
+            TaskChange::NoteAnswered { service, started, routes, found } => {
+                self.note_answered(*service, *started, routes, found)
+            }
             TaskChange::Retire { service, spec_version } => self.retire(*service, *spec_version),
             TaskChange::SetContact { task, contact } => {
                 self.tasks.get(task).is_some_and(|t| !t.status.state.is_terminal() && t.contact != *contact)
@@ -225,7 +227,7 @@ impl State {
             directories: Default::default(),
             data: Default::default(),
             mounts: Vec::new(),
-            start_checks: self.start_checks(service, spec_version, spec),
+            start_checks: self.start_checks(service, slot, spec_version, spec),
         }
     }
 

@@ -89,6 +89,8 @@ impl State {
         let good = self.last_good(before);
         let watched_sidecars =
             if rollback { BTreeSet::new() } else { self.sidecars_to_watch(before, good, now, entry.at) };
+        let answered = self.still_answered(before).filter(|_| !rollback);
+        let found = before.update.as_ref().filter(|_| answered.is_some()).and_then(|update| update.found.clone());
         Some(UpdateStatus {
             state,
             started: entry.at,
@@ -97,7 +99,8 @@ impl State {
             after: TaskId(self.last_id),
             back_to,
             good,
-            answered: self.still_answered(before).filter(|_| !rollback),
+            answered,
+            found,
             follows_restart: false,
             watched_sidecars,
         })

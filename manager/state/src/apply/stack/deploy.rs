@@ -1,7 +1,7 @@
 //! Records the deploys of a stack, and rolls it back by deploying a spec that it had before.
 
-use shoal_common::{Invalid, Name, file::FileMount, service::ServiceSpec};
-use std::sync::Arc;
+use shoal_common::{Invalid, Level, Name, file::FileMount, service::ServiceSpec};
+use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
     apply::{Entry, not_found, service::version::has_same_tasks},
@@ -21,7 +21,32 @@ impl State {
         for id in services.filter(|it| it.spec_version == entry.index).map(|it| it.id).collect::<Vec<_>>() {
             self.keep_completion(id, before.completed.contains(&self.services[&id].spec.name));
         }
+        if self.level >= Level::V0_5 {
+            self.waive_found_pages(&before.spec);
+        }
         Ok(reply)
+    }
+
+    /// A rollback updates its services as a deploy does, but may return to versions that lack a page.
+    fn waive_found_pages(&mut self, spec: &StackSpec) {
+        let services = spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
+        let updated = services.filter(|it| !it.spec.routes.is_empty() && it.unfinished_update().is_some());
+        for id in updated.map(|it| it.id).collect::<Vec<_>>() {
+            if let Some(update) = self.services.get_mut(&id).and_then(|it| it.update.as_mut()) {
+                update.found = Some(BTreeSet::new());
+            }
+        }
+    }
+
+    pub(in crate::apply) fn fail_release(&mut self, name: &Name, number: u64, found: &BTreeSet<String>) -> Outcome {
+        self.stacks.get(name).ok_or_else(|| not_found("stack", name))?;
+        let last = self.deploys.get(name).and_then(|it| it.releases.last()).map(|it| it.number);
+        if last == Some(number)
+            && let Some(deploys) = self.deploys.get_mut(name)
+        {
+            deploys.found_before_failure = Some(found.clone());
+        }
+        Ok(Reply::Done)
     }
 
     /// The deploy that a rollback of the stack brings back: that of the release `to`, or else the last one that has not failed.
@@ -76,11 +101,15 @@ impl State {
         releases.drain(..releases.len().saturating_sub(Release::LISTED));
     }
 
-    /// Whether a service of the present deploy has failed, or was rolled back since.
+    /// Whether `up` has seen the present deploy fail, or a service of it has failed or was rolled back since.
     pub fn deploy_has_failed(&self, name: &Name) -> bool {
-        let Some(Deploys { present, has_gone_back, .. }) = self.deploys.get(name) else { return false };
+        let Some(Deploys { present, has_gone_back, found_before_failure, .. }) = self.deploys.get(name) else {
+            return false;
+        };
         let mut services = present.spec.services.iter().filter_map(|own| self.services.named(own.spec.name.as_str()));
-        *has_gone_back || services.any(|service| self.has_failed(service) || went_back(service, present))
+        *has_gone_back
+            || found_before_failure.is_some()
+            || services.any(|service| self.has_failed(service) || went_back(service, present))
     }
 
     /// Call this before a service's update is replaced, because only that shows a rollback.
@@ -214,8 +243,11 @@ impl State {
             let is_kept = !replaced_has_failed && old.present.spec != present.spec;
             if is_kept { Some(old.present) } else { old.before.filter(|before| before.spec != present.spec) }
         });
-        self.deploys
-            .insert(name.clone(), Deploys { present: Arc::new(present), has_gone_back: false, before, releases });
+        let present = Arc::new(present);
+        self.deploys.insert(
+            name.clone(),
+            Deploys { present, has_gone_back: false, found_before_failure: None, before, releases },
+        );
     }
 }
 
