@@ -119,13 +119,13 @@ fn device(device: &Spanned<Device>) -> Result<service::Device, Diagnostic> {
     parsed(&format!("{}:{target}:{}", device.source, device.permissions.as_deref().unwrap_or("rwm")), &device.at)
 }
 
-/// A log driver or option that Shoal lacks gets only a note, because the stack works without it.
+/// Refuses a receiver that would get no logs. Any other option that Shoal lacks gets only a note.
 fn log(logging: &Spanned<Logging>, report: &mut Report) -> Result<LogPolicy, Diagnostic> {
     let advice = "hosts keep the output, and 'shoal service logs' shows it";
     let driver = logging.driver.as_ref().map_or("json-file", |driver| driver.value.as_str());
     if LogPolicy::of_options(driver, &BTreeMap::new()).is_err() {
-        report.note(&logging.at, format!("the log driver {driver} is not supported"), advice);
-        return Ok(LogPolicy::default());
+        let remedy = format!("write `driver: syslog` or `driver: journald`, or remove `logging`; {advice}");
+        return Err(error(&logging.at, format!("the log driver {driver} is not supported"), remedy));
     }
     let is_known = |(key, value): &(String, String)| {
         let is_taken = || LogPolicy::of_options(driver, &[(key.clone(), value.clone())].into()).is_ok();
@@ -133,8 +133,9 @@ fn log(logging: &Spanned<Logging>, report: &mut Report) -> Result<LogPolicy, Dia
     };
     let (known, other): (BTreeMap<_, _>, BTreeMap<_, _>) = logging.options.clone().into_iter().partition(is_known);
     if driver == "syslog" && other.contains_key("syslog-address") {
-        report.note(&logging.at, "the log driver syslog is supported only over udp://, tcp:// and /dev/log", advice);
-        return Ok(LogPolicy::default());
+        let problem = "the log driver syslog is supported only over udp://, tcp:// and /dev/log";
+        let remedy = format!("write `syslog-address: tcp://HOST:PORT`, or remove `logging`; {advice}");
+        return Err(error(&logging.at, problem, remedy));
     }
     if !other.is_empty() && driver != "none" {
         let names = Vec::from_iter(other.into_keys()).join(", ");

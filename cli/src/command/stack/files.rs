@@ -259,8 +259,16 @@ mod tests {
     #[test]
     fn config_and_deploy_give_the_same_verdict() {
         for (service, is_strict, refusal) in [
-            ("logging: {driver: fluentd}", false, ""),
-            ("logging: {driver: fluentd}", true, "f:4:5: the log driver fluentd is not supported"),
+            ("logging: {driver: fluentd}", false, "f:4:5: the log driver fluentd is not supported"),
+            (
+                "logging: {driver: syslog, options: {syslog-address: 'tcp+tls://a:1'}}",
+                false,
+                "f:4:5: the log driver syslog",
+            ),
+            ("logging: {driver: syslog, options: {syslog-address: 'tcp://logs.example:514'}}", false, ""),
+            ("logging: {driver: journald}", true, ""),
+            ("logging: {options: {compress: 'true'}}", false, ""),
+            ("logging: {options: {compress: 'true'}}", true, "f:4:5: these options of logs have no effect"),
             ("deploy: {mode: global, replicas: 2}", false, "f:4:28: a global service has no"),
             ("network_mode: host", false, ""),
             ("network_mode: none", false, "f:4:5: a service cannot use network none"),
