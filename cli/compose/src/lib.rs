@@ -111,6 +111,9 @@ pub struct Loaded {
     pub notes: Vec<Diagnostic>,
     /// The keys of the services that no active profile has.
     pub inactive: Vec<String>,
+    /// Under `up`: an error for each required dependency that the project lacks, with the key of the service that needs it.
+    /// That service must not be deployed. Commands such as `down` and `logs` work all the same.
+    pub missing_dependencies: Vec<(String, Diagnostic)>,
     /// The environment together with the files of variables.
     pub variables: BTreeMap<String, String>,
     tree: Node,
@@ -172,14 +175,15 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         Dialect::Up { .. } => up::translate(&mut tree, around, &mut loader),
     }
     check::check(keys::root(), &mut tree, &mut loader.report);
-    normal::normalize(&mut tree, &mut loader);
+    let missing_dependencies = normal::normalize(&mut tree, &inactive, &mut loader);
     let project = read::root::<Project>(tree.clone(), &mut loader.report);
     if let Some(project) = &project {
         references::check(project, &mut loader.report);
     }
     match (project, loader.report.finish()) {
         (Some(project), notes) if notes.iter().all(|d| d.severity == Severity::Note) => {
-            Ok(Loaded { project, notes, inactive, variables: loader.variables, tree, directory: Directory::of(around) })
+            let (inactive, directory) = (inactive.into_keys().collect(), Directory::of(around));
+            Ok(Loaded { project, notes, inactive, missing_dependencies, variables: loader.variables, tree, directory })
         }
         (_, diagnostics) => Err(diagnostics),
     }

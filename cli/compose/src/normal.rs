@@ -1,10 +1,11 @@
 //! Normalizes a project: applies profiles and files of variables, and replaces keys that have a synonym.
 
 use shoal_common::Invalid;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     Diagnostic, Position, Source, Surroundings,
+    diagnostic::error,
     dotenv::{self, Format},
     forms,
     sources::Loader,
@@ -20,8 +21,11 @@ const SAME: [(&str, &str); 5] = [
     ("mem_reservation", "deploy.resources.reservations.memory"),
 ];
 
-/// Removes the services that belong to no active profile, and returns their keys.
-pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Loader<'_>) -> Vec<String> {
+/// The keys of the services that belong to no active profile, each with its first profile.
+type Inactive = BTreeMap<String, String>;
+
+/// Removes the services that belong to no active profile, and returns them.
+pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Loader<'_>) -> Inactive {
     let list = tree.slot("services");
     let at = list.at.clone();
     let services = list.keys();
@@ -33,20 +37,20 @@ pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Load
     let of_services =
         of_services.flat_map(|mut it| Vec::from_iter(it.items().iter().filter_map(Node::as_text).map(str::to_owned)));
     let profiles: Vec<String> = around.profiles.iter().cloned().chain(named).chain(of_services).collect();
-    let mut inactive = Vec::new();
+    let mut inactive = Inactive::new();
     services.retain(|key, service| {
-        let is_active = is_active(service, &profiles);
-        inactive.extend((!is_active).then(|| key.clone()));
-        is_active
+        let missing = missing_profile(service, &profiles);
+        missing.map(|profile| inactive.insert(key.clone(), profile)).is_none()
     });
-    forget_clients(services, &inactive.iter().map(|key| key.to_lowercase()).collect());
+    forget_clients(services, &inactive.keys().map(|key| key.to_lowercase()).collect());
     if there_were && services.is_empty() {
         loader.report.error(&at, "no service has an active profile", "name one with --profile");
     }
     inactive
 }
 
-pub(crate) fn normalize(tree: &mut Node, loader: &mut Loader<'_>) {
+/// Returns [`crate::Loaded::missing_dependencies`].
+pub(crate) fn normalize(tree: &mut Node, inactive: &Inactive, loader: &mut Loader<'_>) -> Vec<(String, Diagnostic)> {
     let at = tree.at.clone();
     let services = tree.slot("services").keys();
     let mut modes = Vec::new();
@@ -65,7 +69,7 @@ pub(crate) fn normalize(tree: &mut Node, loader: &mut Loader<'_>) {
         }
     }
     links(services, loader);
-    dependencies(services, loader);
+    let missing = dependencies(services, inactive, loader);
     jobs(services, loader);
     let uses_default = services.values().any(|service| {
         let networks = service.get("networks").and_then(Node::as_map);
@@ -78,13 +82,15 @@ pub(crate) fn normalize(tree: &mut Node, loader: &mut Loader<'_>) {
     if uses_default {
         tree.slot("networks.default");
     }
+    missing
 }
 
-fn is_active(service: &mut Node, active: &[String]) -> bool {
-    let Some(profiles) = service.take("profiles") else { return true };
-    let Value::List(profiles) = profiles.value else { return true };
-    let mut names = profiles.iter().filter_map(Node::as_text).peekable();
-    names.peek().is_none() || names.any(|name| active.iter().any(|active| active == name || active == "*"))
+/// The first profile of a service that has no active one.
+fn missing_profile(service: &mut Node, active: &[String]) -> Option<String> {
+    let Value::List(profiles) = service.take("profiles")?.value else { return None };
+    let names = Vec::from_iter(profiles.iter().filter_map(Node::as_text));
+    let is_active = active.iter().any(|active| active == "*" || names.contains(&active.as_str()));
+    names.first().filter(|_| !is_active).map(|name| (*name).to_owned())
 }
 
 fn same(service: &mut Node, loader: &mut Loader<'_>) {
@@ -253,6 +259,8 @@ fn links(services: &mut Map, loader: &mut Loader<'_>) {
         match services.get_mut(name) {
             Some(service) if alias != name => add_alias(service, &Node::text(alias, &link.at), loader),
             Some(_) => {}
+            // The link is a missing dependency there.
+            None if loader.is_up() => {}
             None => {
                 let advice = "the link has no effect; expected a service of this project";
                 loader.report.note(&link.at, format!("there is no service {name} to link to"), advice);
@@ -271,22 +279,45 @@ fn forget_clients(services: &mut Map, gone: &BTreeSet<String>) {
     }
 }
 
-/// Removes dependencies on services that do not exist. Swarm ignores `depends_on`, so files for Swarm may have them.
-fn dependencies(services: &mut Map, loader: &mut Loader<'_>) {
+/// Removes dependencies on services that do not exist. Under `up`, it returns an error for each required one. Swarm ignores
+/// `depends_on`, so files for Swarm may have them.
+fn dependencies(services: &mut Map, inactive: &Inactive, loader: &mut Loader<'_>) -> Vec<(String, Diagnostic)> {
     let names: BTreeSet<String> = services.keys().cloned().collect();
-    for dependencies in services.values_mut().filter_map(|service| service.keys().get_mut("depends_on")) {
+    let mut missing = Vec::new();
+    for (key, service) in services {
+        let Some(dependencies) = service.keys().get_mut("depends_on") else { continue };
         dependencies.keys().retain(|name, node| {
             if node.get("condition").is_none() {
                 *node.slot("condition") = Node::text("service_started", &node.at);
             }
             let is_there = names.contains(name);
-            if !is_there && node.get("required").and_then(Node::as_text) != Some("false") {
+            if is_there || node.get("required").and_then(Node::as_text) == Some("false") {
+                return is_there;
+            }
+            if loader.is_up() {
+                missing.push((key.clone(), missing_dependency(key, name, inactive.get(name), node)));
+            } else {
                 let advice = "nothing waits for it; add it, or activate its profile with --profile";
                 loader.report.note(&node.at, format!("there is no service {name} to depend on"), advice);
             }
-            is_there
+            false
         });
     }
+    missing
+}
+
+fn missing_dependency(key: &str, on: &str, profile: Option<&String>, node: &Node) -> Diagnostic {
+    let (at, condition) = (&node.at, node.get("condition").and_then(Node::as_text).unwrap_or_default());
+    let (why, remedy) = match profile {
+        Some(profile) => ("has no active profile", format!("add `--profile {profile}`")),
+        None => ("is not in the project", "add that service, or the file that has it".to_owned()),
+    };
+    let optional = format!("`depends_on: {{{on}: {{condition: {condition}, required: false}}}}`");
+    error(
+        at,
+        format!("{key} depends on {on}, which {why}"),
+        format!("{remedy}; to run {key} without it, write {optional}"),
+    )
 }
 
 /// The services for whose completion others wait.

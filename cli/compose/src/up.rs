@@ -120,8 +120,7 @@ fn depend_on_links(services: &mut Map) {
         let dependents = with_dependents(services, &key);
         for link in list.items() {
             let other = link.as_text().and_then(|text| text.split(':').next()).unwrap_or_default();
-            if services.contains_key(other)
-                && !dependents.contains(other)
+            if !dependents.contains(other)
                 && let Some(service) = services.get_mut(&key)
             {
                 let started = Node::map([("condition", "service_started".to_owned())], &link.at);

@@ -67,7 +67,8 @@ pub(in crate::command) async fn run(
 fn config(flags: &stack::Project, a: &Config) -> Result<(), Failure> {
     let files = find::project(flags)?;
     find::override_note(flags, &files).into_iter().for_each(out::note);
-    let (loaded, _, draft) = files.project(&mut |note| out::note(note.to_string()))?;
+    let (loaded, _, mut draft) = files.project(&mut |note| out::note(note.to_string()))?;
+    draft.wrong.extend(loaded.missing_dependencies.iter().map(|(_, error)| error.clone()));
     match a {
         _ if !draft.wrong.is_empty() => Err(failed(draft.wrong)),
         Config { quiet: true, .. } => Ok(()),

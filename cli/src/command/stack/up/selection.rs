@@ -7,6 +7,7 @@ use shoal_flags::args::stack::Up;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
 
+use super::super::files::failed;
 use crate::failure::{Exit, Failure};
 
 #[derive(Debug)]
@@ -32,6 +33,11 @@ impl Selection {
             if let Some(service) = services.get(&next).filter(|_| deployed.insert(next.clone()) && !a.no_deps) {
                 open.extend(service.depends_on.keys().cloned());
             }
+        }
+        let missing = loaded.missing_dependencies.iter().filter(|(key, _)| !a.no_deps && deployed.contains(&name(key)));
+        let missing = Vec::from_iter(missing.map(|(_, error)| error.clone()));
+        if !missing.is_empty() {
+            return Err(failed(missing));
         }
         let all = services.keys().cloned().chain(loaded.inactive.iter().map(name));
         Ok(Self { others: all.filter(|it| !deployed.contains(it)).collect(), deployed })
@@ -60,5 +66,46 @@ impl Selection {
     pub(super) fn amend(&self, changes: &mut Vec<pb::StackChange>) {
         let is_of_others = |change: &pb::StackChange| change.kind != "service" || self.others.contains(&change.name);
         changes.retain(|it| self.others.is_empty() || Outcome::of(it) != Some(Outcome::Left) || !is_of_others(it));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shoal_compose::{Dialect, Source, Surroundings};
+
+    use super::*;
+
+    /// The services that `up` deploys, or its error. `needs`: further keys of `web`.
+    fn select(needs: &str, profiles: &[&str], named: &[&str], no_deps: bool) -> String {
+        let text = format!(
+            "name: s\nservices:\n  web: {{image: i, {needs}}}\n  db: {{image: i}}\n  migrate: {{image: i, profiles: [release]}}"
+        );
+        let [profiles, services] = [profiles, named].map(|all| Vec::from_iter(all.iter().map(|it| (*it).to_owned())));
+        let dialect = Dialect::Up { name: None };
+        let around = Surroundings { profiles, services: services.clone(), dialect, ..Default::default() };
+        let read = |_: &str| Err(std::io::ErrorKind::NotFound.into());
+        let loaded = shoal_compose::load(&[Source { name: "f".to_owned(), text }], &around, &read).unwrap();
+        let stack = loaded.project.clone().in_stack("s").unwrap();
+        match Selection::of(&loaded, &stack, &Up { services, no_deps, ..Default::default() }) {
+            Ok(selection) => Vec::from_iter(selection.deployed).join(" "),
+            Err(failure) => failure.message,
+        }
+    }
+
+    #[test]
+    fn a_service_is_not_deployed_without_a_required_dependency() {
+        for needs in ["depends_on: [migrate]", "links: [migrate]"] {
+            for named in [&[][..], &["web"][..]] {
+                let refusal = select(needs, &[], named, false);
+                let expected = "web depends on migrate, which has no active profile: add `--profile release`";
+                assert!(refusal.contains(expected), "{refusal}");
+                let optional = refusal.rsplit('`').nth(1).unwrap();
+                assert_eq!(select(optional, &[], &[], false), "s_db s_web");
+            }
+            assert_eq!(select(needs, &["release"], &["web"], false), "s_migrate s_web");
+            assert_eq!(select(needs, &[], &["web"], true), "s_web");
+            assert_eq!(select(needs, &[], &["db"], false), "s_db");
+        }
+        assert!(select("depends_on: [bd]", &[], &[], false).contains("web depends on bd, which is not in the project"));
     }
 }
