@@ -38,6 +38,8 @@ pub const DISPOSABLE: Paths = Paths("x-shoal-disposable");
 pub const GIVES_UP: Paths = Paths("x-shoal-gives-up");
 /// On a service: the volumes and directories to which it may write beside another one. Docker's clients have no `bind-data`.
 pub const SHARES: Paths = Paths("x-shoal-shares");
+/// On a service: the directories and devices that its snapshots may leave out. Docker's clients have no `bind-data`.
+pub const NO_SNAPSHOTS: Paths = Paths("x-shoal-no-snapshots");
 
 /// On a service of `shoal up`. The client of release 0.4 chooses the service's defaults by its value.
 pub const DEFAULTS: Text = Text("shoal.defaults");

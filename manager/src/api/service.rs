@@ -41,6 +41,7 @@ pub(super) async fn create(
         let mut warnings = warnings(state, &spec, None);
         let has_consequences = spec.mounts().next().is_some()
             || state.whole().may_have_data(&spec)
+            || spec.snapshots.interval().is_some()
             || !spec.publish.is_empty()
             || !spec.routes.is_empty()
             || spec.networks.len() > 1

@@ -11,7 +11,7 @@ use shoal_common::{
     snapshot::{Access, Listing, RepositoryName},
     user::Right,
 };
-use shoal_control::snapshots::succession;
+use shoal_control::snapshots::{coverage, succession};
 use shoal_diagnosis::snapshots::{empty, progress, warnings};
 use shoal_proto::{
     Call, MAX_MESSAGE_BYTES,
@@ -156,8 +156,10 @@ impl snapshots_server::Snapshots for Snapshots {
         let id = request(&asked.request_id, asking.caller, Call::SnapshotsCreateSnapshot, &asked).map_err(refused)?;
         let slots = asking.slots(&asked.service)?;
         let service = asking.state.find_service(slots[0].service.as_str());
+        // A gap is the error of the request.
+        let covered = service.filter(|service| coverage::gap(asking.state.whole(), &service.spec).is_none());
         let warnings =
-            service.and_then(|service| shoal_diagnosis::mounts::not_in_snapshots(asking.state.whole(), &service.spec));
+            covered.and_then(|service| shoal_diagnosis::mounts::not_in_snapshots(asking.state.whole(), &service.spec));
         let disposable = service.and_then(|service| shoal_diagnosis::mounts::disposable(asking.state.whole(), service));
         let damage = warnings::of_damage(asking.state.whole(), &slots[0].service);
         let warnings = warnings.into_iter().chain(disposable).chain(damage).collect();

@@ -85,6 +85,7 @@ fn data_outlives_mistakes_crashes_and_its_host() -> anyhow::Result<()> {
 
 fn a_wrong_setup_changes_nothing(lab: &Lab, url: &str) -> anyhow::Result<()> {
     has(ask(lab, "! shoal snapshot create db")?, "shoal snapshot setup")?;
+    has(ask(lab, "! shoal service update -q --snapshot-every 1h db")?, "shoal snapshot setup")?;
     has(ask(lab, &format!("! RESTIC_PASSWORD=short shoal snapshot setup {url}"))?, "at least 16")?;
     has(
         ask(lab, "sed 's/$/\\&/' keys >odd; ! shoal snapshot setup rest:http://127.0.0.1:1/ --env-file odd")?,

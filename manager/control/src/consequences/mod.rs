@@ -58,6 +58,7 @@ impl Consequences {
             found.warnings.extend(fits_nowhere(old, new, after));
             found.warnings.extend(freezes_with_a_manager(old, new, after));
             let earlier = old.or_else(|| renamed(new, before));
+            found.refusals.extend(schedules::ineffective(earlier, new, after));
             found.warnings.extend(schedules::weakened(earlier, new, before));
             data::check(earlier, new, [before, after], intent, &mut of_data);
             let is_of_file = new.owner.as_ref().is_some_and(|it| deployed.contains(&it.stack));

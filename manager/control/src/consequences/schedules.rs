@@ -1,11 +1,27 @@
-//! Changes that leave data with fewer snapshots.
+//! New schedules that would not save the data, and changes that leave data with fewer snapshots.
 
 use humantime::format_duration;
-use shoal_common::{Name, service::SnapshotPolicy};
+use shoal_common::{Invalid, Name, service::SnapshotPolicy};
 use shoal_state::{Service, State};
 use std::time::Duration;
 
 use super::renamed;
+use crate::snapshots::coverage;
+
+/// Refuses a schedule that the `old` version did not have. A restored cluster has a repository, although it only reads it.
+pub(super) fn ineffective(old: Option<&Service>, new: &Service, state: &State) -> Option<Invalid> {
+    let spec = &new.spec;
+    let is_new = old.is_none_or(|old| old.spec.snapshots.interval().is_none()) && spec.one_off_of().is_none();
+    spec.snapshots.interval().filter(|_| is_new)?;
+    let why = match state.snapshots.setup {
+        Some(_) => coverage::gap(state, spec)?,
+        None => "it has a schedule of snapshots, and the cluster has no repository for them; an admin creates one with 'shoal \
+                 snapshot setup URL'. To run without snapshots, write 'x-shoal-snapshots: {every: 0}', or give \
+                 '--snapshot-every 0'"
+            .to_owned(),
+    };
+    Some(Invalid::because("service", &spec.name, why))
+}
 
 /// What the service loses against its `old` version, or against a removed service whose data it finds.
 pub(super) fn weakened(old: Option<&Service>, new: &Service, before: &State) -> Vec<String> {

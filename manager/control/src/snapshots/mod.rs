@@ -3,6 +3,7 @@
 
 pub mod catalog;
 pub mod choice;
+pub mod coverage;
 pub mod last;
 mod layout;
 pub mod loss;

@@ -28,6 +28,7 @@ mod replicated;
 mod reservations;
 mod restart;
 mod scheduler;
+mod schedules;
 mod second_writers;
 mod seeded;
 mod sidecars;

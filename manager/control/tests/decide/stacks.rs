@@ -17,6 +17,7 @@ use std::time::Duration;
 use crate::{
     data::{bind, mount},
     lab::{Lab, spec},
+    schedules::with_repository,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -235,7 +236,7 @@ fn waits(lab: &Lab, name: &str, why: &str) {
 
 #[test]
 fn a_renamed_service_takes_over_and_so_does_its_rollback() {
-    let mut lab = Lab::new(3);
+    let mut lab = with_repository(3);
     let mut old = database("shop_db");
     old.snapshots.every = Some(HOUR);
     let first = lab.create("first", 0, |spec| spec.publish = old.publish[1..].to_vec());
@@ -349,7 +350,7 @@ fn a_deploy_says_once_that_a_port_closes_for_one_family() {
 
 #[test]
 fn a_schedule_is_kept_or_its_loss_is_named() {
-    let mut lab = Lab::new(1);
+    let mut lab = with_repository(1);
     let db = |every: Option<u32>, keep_days: Option<u32>| {
         let mut spec = service("shop_db", 1, vec![mount("book")]);
         (spec.snapshots.every, spec.snapshots.keep) = (every.map(|it| HOUR * it), keep_days.map(|it| HOUR * 24 * it));

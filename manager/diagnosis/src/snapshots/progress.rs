@@ -1,6 +1,7 @@
 //! What has become of a user's request. It follows from the state alone, so any manager can tell, also after an election.
 
 use shoal_common::{LogIndex, data::SlotName, snapshot::RepositoryName};
+use shoal_control::snapshots::coverage;
 use shoal_proto::pb::{self, snapshot_request::Action};
 use shoal_state::{Repository, SlotSnapshots, State, Upkeep};
 use std::collections::BTreeSet;
@@ -83,7 +84,14 @@ fn created(
             None => progress.snapshots.extend(newest.as_ref().map(|(snapshot, _)| pb::Snapshot::new(slot, snapshot))),
         }
     }
-    if progress.notes.is_empty() { saved(state, progress) } else { Ok(()) }
+    if progress.notes.is_empty() {
+        saved(state, progress)?;
+    }
+    let service = slots.first().and_then(|slot| state.services.named(slot.service.as_str()));
+    match service.filter(|_| progress.notes.is_empty()).and_then(|it| coverage::gap(state, &it.spec)) {
+        Some(gap) => Err(format!("the volumes are saved, but {gap}")),
+        None => Ok(()),
+    }
 }
 
 fn restored(
@@ -141,20 +149,23 @@ fn checked(state: &State, entry: LogIndex, progress: &mut pb::SnapshotProgress) 
             }
         }
     }
+    let mut gaps = Vec::new();
     for service in state.services.values().filter(|it| it.spec.snapshots.interval().is_some()) {
+        gaps.extend(coverage::gap(state, &service.spec));
         let (name, repository) = (&service.spec.name, state.snapshots.repository_of(&service.spec.name));
         let why =
             repository.filter(|it| it.created().is_none()).and_then(|it| it.attempt(Upkeep::Create).error.clone());
         failed.extend(why.map(|why| format!("{name} has no repository: {why}")));
     }
-    match failed.is_empty() || !progress.notes.is_empty() {
-        true => Ok(()),
-        false => Err(format!(
+    let damage = (!failed.is_empty()).then(|| {
+        format!(
             "{}; {} others are good. If one is damaged or gone, {REPAIR}",
             failed.join("; "),
             progress.checked.len()
-        )),
-    }
+        )
+    });
+    let errors = Vec::from_iter(damage.into_iter().chain(gaps));
+    if errors.is_empty() || !progress.notes.is_empty() { Ok(()) } else { Err(errors.join("\n")) }
 }
 
 /// The slots with a schedule that have a volume in no snapshot.

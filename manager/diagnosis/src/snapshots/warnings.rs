@@ -1,6 +1,7 @@
 //! What users are told about snapshots when they change something.
 
 use shoal_common::{Name, service::ServiceSpec, snapshot::Access};
+use shoal_control::snapshots::coverage;
 use shoal_state::{State, Upkeep};
 
 use crate::ClusterSnapshot;
@@ -9,13 +10,10 @@ pub(super) const NOT_SET_UP: &str =
     "it has a schedule of snapshots, and gets none until an admin runs 'shoal snapshot setup'";
 const MAX_NAMED: usize = 8;
 
+/// The managers refuse a new schedule instead, unless the cluster was restored and only reads its repositories.
 pub fn of_service(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let not_set_up = state.snapshots.writable().is_none().then(|| format!("service {}: {NOT_SET_UP}", spec.name));
-    not_set_up
-        .into_iter()
-        .chain(crate::mounts::not_in_snapshots(state, spec))
-        .filter(|_| spec.snapshots.interval().is_some())
-        .collect()
+    not_set_up.into_iter().chain(coverage::gap(state, spec)).filter(|_| spec.snapshots.interval().is_some()).collect()
 }
 
 /// What to do about a repository that is damaged or gone.

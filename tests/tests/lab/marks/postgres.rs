@@ -106,12 +106,12 @@ impl<'a> Shop<'a> {
         let (lab, new) = (self.lab, built()?);
         let has_rows = |after: &'static str| self.ask("select count(*) from book").context(after);
         let shoal = |line: &str| sh(lab, "m1", &format!("'{}' {line}", new.display()));
+        shoal(&format!("snapshot setup {} --env-file keys", self.storage.url()))?;
         self.up(&new, 2, "x-shoal-snapshots: {every: 1h}")?;
         has_rows("after a release")?;
         lab.lab(["power-off", "w1"])?.success()?;
         lab.lab(["start".as_ref(), "--daemon".as_ref(), new.as_os_str(), "w1".as_ref()])?.success()?;
         has_rows("after a reboot")?;
-        shoal(&format!("snapshot setup {} --env-file keys", self.storage.url()))?;
         self.databases.iter().try_for_each(|(name, ..)| shoal(&format!("snapshot create shop_{name}")).map(drop))?;
         destroy(lab, "w1")?;
         eventually("the host is down", SETTLE_TIMEOUT, || shoal("node ls | grep Down"))?;

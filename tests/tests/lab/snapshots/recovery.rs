@@ -40,6 +40,7 @@ fn slow_a_restore_gives_nothing_up_and_can_be_undone() -> anyhow::Result<()> {
         ask(lab, "shoal snapshot create db")?;
         a_mount_point_is_refused_while_its_task_runs(lab).context("a mount point")?;
         a_restore_passes_the_command_of_another_service(lab).context("a restore and its undo")?;
+        a_directory_is_left_out_only_with_the_users_word(lab).context("a directory")?;
         a_drain_saves_the_last_write(lab).context("a drain")?;
         down_saves_the_last_write_before_it_deletes_the_volume(lab).context("down -v")?;
         a_host_that_comes_late_keeps_its_data(lab).context("a lost cluster")
@@ -66,6 +67,22 @@ fn a_restore_passes_the_command_of_another_service(lab: &Lab) -> anyhow::Result<
         finds_mark(lab, expected)?;
     }
     Ok(())
+}
+
+fn a_directory_is_left_out_only_with_the_users_word(lab: &Lab) -> anyhow::Result<()> {
+    let mounts = "--mount src=mixed,dst=/d --mount type=bind,src=$PWD/files,dst=/f --constraint node.role==manager";
+    ask(
+        lab,
+        &format!(
+            "mkdir files && shoal service create -q --update-monitor 0s --no-resolve-image --name mixed {mounts} page idle"
+        ),
+    )?;
+    has(ask(lab, "! shoal snapshot create mixed")?, "/files")?;
+    let refusal = ask(lab, "! shoal service update -q --snapshot-every 1h mixed")?;
+    let label =
+        refusal.split_whitespace().find(|it| it.starts_with("x-shoal-no-snapshots=")).context(refusal.clone())?;
+    ask(lab, &format!("shoal service update -q --snapshot-every 1h --label-add {label} mixed"))?;
+    ask(lab, "shoal snapshot create mixed && shoal service rm mixed").map(drop)
 }
 
 fn a_drain_saves_the_last_write(lab: &Lab) -> anyhow::Result<()> {
