@@ -18,9 +18,6 @@ use crate::{
     out,
 };
 
-/// A request that ends sooner shows no steps.
-const QUIET: Duration = Duration::from_secs(2);
-
 pub(super) async fn run(client: &Client, verb: &Snapshot) -> Result<(), Failure> {
     match verb {
         Snapshot::Setup(a) => set_up(client, a).await,
@@ -46,7 +43,7 @@ pub(super) async fn run(client: &Client, verb: &Snapshot) -> Result<(), Failure>
 async fn finish(client: &Client, request: Response<pb::SnapshotRequest>) -> Result<pb::SnapshotProgress, Failure> {
     let (request, begun) = (request.into_inner(), Instant::now());
     out::warnings(&request.warnings);
-    let done = snapshots::wait(client, &request, || begun.elapsed() >= QUIET, |step| out::note(step)).await?;
+    let done = snapshots::wait(client, &request, || begun.elapsed() >= last::QUIET, |step| out::note(step)).await?;
     out::warnings(&done.warnings);
     if done.error.is_empty() { Ok(done) } else { Err(Failure::new(Exit::General, done.error)) }
 }

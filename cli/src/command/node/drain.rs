@@ -18,7 +18,7 @@ use std::{
 use tokio::time::timeout;
 
 use crate::{
-    command::{snapshot::last, volume::moving},
+    command::{report_all, snapshot::last, volume::moving},
     failure::{Exit, Failure},
     interrupt::unless_interrupted,
     out,
@@ -28,8 +28,6 @@ use crate::{
 pub(super) struct Prepared<'a> {
     client: &'a Client,
     drain: Drain<'a>,
-    /// The slots whose data stays on the host.
-    staying: BTreeSet<String>,
     /// The tasks of which the user knows that they stop.
     named: BTreeSet<u64>,
 }
@@ -48,7 +46,6 @@ pub(super) async fn prepare<'a>(client: &'a Client, node: &str, u: &Update) -> R
     for pb::StoppedTask { name, why, .. } in &stops {
         out::note(format!("{name} will stop: {why}"));
     }
-    let staying = left.iter().map(|claim| claim.slot.clone()).collect();
     for claim in left {
         let pb::Claim { slot, volume, host, .. } = claim;
         let advice = match (claim.is_directory(), movable.contains(volume)) {
@@ -63,7 +60,7 @@ pub(super) async fn prepare<'a>(client: &'a Client, node: &str, u: &Update) -> R
     if u.move_data {
         moving::evacuate(client, &claims).await?;
     }
-    Ok(Prepared { client, drain, staying, named: stops.iter().map(|task| task.id).collect() })
+    Ok(Prepared { client, drain, named: stops.iter().map(|task| task.id).collect() })
 }
 
 /// Gets the managers' refusal before anything is announced or moved. They refuse, and audit, also a request that changes nothing.
@@ -116,18 +113,22 @@ impl Prepared<'_> {
             Event::Recovering(why) => out::note(why),
         };
         let begun = Instant::now();
-        let ended = timeout(limit, self.drain.wait(progress)).await;
-        if matches!(ended, Ok(Ok(_))) {
-            last::after_drain(self.client, Vec::from_iter(self.staying), limit.saturating_sub(begun.elapsed())).await;
+        let ended = timeout(limit, self.drain.wait(progress)).await.map_err(|_| late(node))??;
+        let saved = timeout(limit.saturating_sub(begun.elapsed()), last::after_drain(self.client, node)).await;
+        let mut failures = Vec::from_iter(saved.unwrap_or_else(|_| Err(late(node))).err());
+        match ended {
+            Ok(pending) => {
+                for task in pending.iter().map(|task| row(task, 0)) {
+                    out::note(format!("{} is pending: {}", task.name, task.error));
+                }
+            }
+            Err(outage) => {
+                let why = Failure::from(outage);
+                let message = format!("{node} is drained, but a replica that it had does not serve: {why}");
+                failures.push(Failure { message, ..why });
+            }
         }
-        let pending = ended.map_err(|_| late(node))??.map_err(|outage| {
-            let why = Failure::from(outage);
-            Failure { message: format!("{node} is drained, but a replica that it had does not serve: {why}"), ..why }
-        })?;
-        for task in pending.iter().map(|task| row(task, 0)) {
-            out::note(format!("{} is pending: {}", task.name, task.error));
-        }
-        Ok(())
+        report_all(failures)
     }
 }
 

@@ -15,24 +15,27 @@ use super::converge::said;
 use crate::{command::snapshot::last::before_removal, failure::Failure, out};
 
 pub(super) async fn stacks(client: &Client, stacks: &[Name], detach: bool) -> Result<(), Failure> {
-    stacks_after(client, stacks, detach, async { Ok(()) }).await
+    let save = async {
+        for stack in stacks {
+            let names = services(client, stack).await.unwrap_or_default();
+            before_removal(client, |it: &pb::Service| it.spec.as_ref().is_some_and(|spec| names.contains(&spec.name)))
+                .await;
+        }
+        Ok(())
+    };
+    stacks_after(client, stacks, detach, save).await
 }
 
-/// `stop` runs between the last snapshots and the removal.
+/// Removes nothing unless `prepare` succeeds, which takes the last snapshots.
 pub(super) async fn stacks_after(
     client: &Client,
     stacks: &[Name],
     detach: bool,
-    stop: impl Future<Output = Result<(), Failure>>,
+    prepare: impl Future<Output = Result<(), Failure>>,
 ) -> Result<(), Failure> {
     let mut removed = BTreeSet::new();
     let before = if detach { Vec::new() } else { tasks(client, "", "").await.unwrap_or_default() };
-    for stack in stacks {
-        let names = services(client, stack).await.unwrap_or_default();
-        before_removal(client, |it: &pb::Service| it.spec.as_ref().is_some_and(|spec| names.contains(&spec.name)))
-            .await;
-    }
-    stop.await?;
+    prepare.await?;
     for stack in stacks {
         let request = pb::RemoveStackRequest { name: stack.to_string(), request_id: request_id() };
         let reply = client.control().remove_stack(request).await?.into_inner();

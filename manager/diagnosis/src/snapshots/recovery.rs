@@ -67,13 +67,15 @@ pub fn undone(state: &State, slot: &SlotName) -> pb::SnapshotProgress {
     progress
 }
 
-/// Waits for the first attempt at each last snapshot. One that fails, or cannot be taken, is only a warning.
+/// Waits for an attempt at each last snapshot. Each that fails, or cannot be taken, is a warning, so that the wait for the
+/// others goes on. The client fails if there is any.
 pub(super) fn last_snapshots(state: &State, slots: &[SlotName], progress: &mut pb::SnapshotProgress) {
     for slot in slots {
         let Some((stopped, record)) = last::awaited(state, slot).zip(state.snapshots.slots.get(slot)) else { continue };
         let creation = || state.snapshots.repository_of(&slot.service)?.attempt(Upkeep::Create).error.clone();
         let failure = match state.snapshots.writable() {
             None => Some("the cluster does not write to its repositories".to_owned()),
+            Some(_) if record.order.is_some() => None,
             Some(_) if record.take.begun > stopped => record.take.error.clone(),
             Some(_) => state.snapshot_source(slot).err().or_else(creation),
         };

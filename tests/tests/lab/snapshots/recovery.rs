@@ -26,6 +26,14 @@ fn saved(lab: &Lab, file: &str) -> anyhow::Result<String> {
     ask(lab, &format!(". ./keys && restic --no-cache --no-lock -r repository/service-db dump latest /rows/{file}"))
 }
 
+/// What a command says that ends with status 5 while the service's repository is gone.
+fn without_repository(lab: &Lab, service: &str, line: &str) -> anyhow::Result<String> {
+    ask(lab, &format!("mv repository/service-{service} away"))?;
+    let said = ask(lab, &format!("{{ {line}; test $? = 5; }}"));
+    ask(lab, &format!("mv away repository/service-{service}"))?;
+    said
+}
+
 #[test]
 fn slow_a_restore_gives_nothing_up_and_can_be_undone() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
@@ -88,8 +96,19 @@ fn a_directory_is_left_out_only_with_the_users_word(lab: &Lab) -> anyhow::Result
 fn a_drain_saves_the_last_write(lab: &Lab) -> anyhow::Result<()> {
     ask(lab, "shoal exec db.1 rm /d/last")?;
     mark(lab, "third")?;
-    ask(lab, "shoal node update --availability drain --wait w1")?;
+    let drain = "shoal node update --availability drain --wait w1";
+    let refusal = without_repository(lab, "db", drain)?;
+    ensure!(saved(lab, "mark")?.trim() != "third");
+    let remedy = Vec::from_iter(refusal.rsplit('\'').skip(1).step_by(2).take(2));
+    ensure!(remedy == [drain, "shoal snapshot create SERVICE"], "{refusal}");
+    ask(lab, &format!("{} && {}", remedy[1].replace("SERVICE", "db"), remedy[0]))?;
     has(saved(lab, "mark")?, "third")?;
+    has(saved(lab, "last")?, "stopped")?;
+
+    ask(lab, "shoal node update --availability active w1")?;
+    mark(lab, "third-and-more")?;
+    ask(lab, &format!("shoal exec db.1 rm /d/last && {drain}"))?;
+    has(saved(lab, "mark")?, "third-and-more")?;
     has(saved(lab, "last")?, "stopped")?;
     ask(lab, "shoal node update --availability active w1 && shoal service update -d --snapshot-before '' other")?;
     eventually("the other task runs", SETTLE_TIMEOUT, || ask(lab, "shoal exec other.1 touch /d/at-the-end"))?;
@@ -105,7 +124,23 @@ fn down_saves_the_last_write_before_it_deletes_the_volume(lab: &Lab) -> anyhow::
     fs::write(lab.dir("m1")?.join("shop.yaml"), file)?;
     ask(lab, "shoal up -f shop.yaml && shoal compose -f shop.yaml down -v")?;
     let restic = "restic --no-cache --no-lock -r repository/service-shop_db";
-    has(ask(lab, &format!(". ./keys && {restic} dump latest /shop_rows/last"))?, "stopped")
+    has(ask(lab, &format!(". ./keys && {restic} dump latest /shop_rows/last"))?, "stopped")?;
+
+    ask(lab, "shoal up -f shop.yaml && shoal exec shop_db.1 touch /d/unsaved")?;
+    let refusal = without_repository(lab, "shop_db", "shoal compose -f shop.yaml down -v")?;
+    ask(lab, "shoal exec shop_db.1 test -e /d/unsaved")?;
+    let (remedy, host) =
+        refusal.rsplit_once("and then '").and_then(|it| it.1.split_once("' on ")).context(refusal.clone())?;
+    let host = host.split_whitespace().next().context("a host")?;
+    let volume = lab.data(host)?.join("volumes/shop_rows");
+    ask(
+        lab,
+        "mv repository/service-shop_db away && shoal compose -f shop.yaml down && mv away repository/service-shop_db",
+    )?;
+    ensure!(volume.exists());
+    eventually("the volume is removed", SETTLE_TIMEOUT, || sh(lab, host, remedy)?.success())?;
+    ensure!(!volume.exists());
+    Ok(())
 }
 
 fn a_host_that_comes_late_keeps_its_data(lab: &Lab) -> anyhow::Result<()> {

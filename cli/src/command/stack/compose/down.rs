@@ -43,7 +43,7 @@ pub(super) async fn down(project: &Project, a: &Down) -> Result<(), Failure> {
         volumes.iter().try_for_each(|it| out::line(format!("volume {} on {} will be deleted", it.name, it.host)))?;
     }
     if project.deployed.is_some() {
-        let stopped = stop(project, !volumes.is_empty());
+        let stopped = stop(project, &volumes);
         remove::stacks_after(client, std::slice::from_ref(&project.name), false, stopped).await?;
     }
     let mut failures = Vec::new();
@@ -56,26 +56,32 @@ pub(super) async fn down(project: &Project, a: &Down) -> Result<(), Failure> {
     report_all(failures)
 }
 
-/// Stops the services that must end before the removal. If volumes will be deleted, all stop, and those with a schedule get a
-/// snapshot of their last writes: a removed service gets none.
-async fn stop(project: &Project, deletes_volumes: bool) -> Result<(), Failure> {
-    let is_active = |name: &String| {
-        project.deployed.iter().any(|all| all.contains(name))
-            && project.file.iter().any(|file| file.project.services.contains_key(name))
-    };
-    let scheduled = match deletes_volumes {
-        true => last::scheduled(&project.client, |it| it.spec.iter().any(|spec| is_active(&spec.name))).await,
-        false => Vec::new(),
-    };
+/// Takes the last snapshots, and stops the services that must end before the removal. If volumes will be deleted, all stop, and
+/// those with a schedule get a second snapshot: a program such as Redis saves its data only as it ends.
+async fn stop(project: &Project, deleted: &[projects::HostVolume]) -> Result<(), Failure> {
+    let client = &project.client;
+    let is_own =
+        |it: &pb::Service| it.spec.iter().any(|spec| project.deployed.iter().any(|all| all.contains(&spec.name)));
+    let scheduled = if deleted.is_empty() { Vec::new() } else { last::scheduled(client, is_own).await? };
     if scheduled.is_empty() {
+        last::before_removal(client, is_own).await;
         return life::stop_dependents(project).await;
     }
-    // The removal follows in any case.
-    if let Err(failure) = life::stop(project, &[]).await {
-        out::note(failure.message);
-    }
-    last::after_stop(&project.client, &scheduled).await;
-    Ok(())
+    let refusal = |why: Failure, state: &str| {
+        let each = Vec::from_iter(deleted.iter().map(|it| format!("'shoal volume rm {}' on {}", it.name, it.host)));
+        let message = format!(
+            "{why}\n{state}. Repeat the command once the cause is gone. To delete the data without a last snapshot, run \
+             'down' without -v, and then {}",
+            each.join(", ")
+        );
+        Failure { message, ..why }
+    };
+    last::before_deletion(client, &scheduled, "a last snapshot")
+        .await
+        .map_err(|why| refusal(why, "Nothing has changed"))?;
+    let stopped = |why| refusal(why, "Nothing is deleted, and 'shoal compose start' starts the stopped services again");
+    life::stop(project, &[]).await.map_err(stopped)?;
+    last::before_deletion(client, &scheduled, "a snapshot of what it wrote as it stopped").await.map_err(stopped)
 }
 
 /// The volumes that slots of these services have claimed under one of the templates. Warns of a template that gives none.
