@@ -11,7 +11,7 @@ use shoal_common::{
     upload::SENT_ENTRY,
 };
 use shoal_image::Image;
-use shoal_runtime::{Due, Error, VersionsAction};
+use shoal_runtime::{Error, Trial, VersionsAction};
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 use tokio::time::sleep;
 
@@ -21,7 +21,7 @@ const RETRY_EVERY: Duration = Duration::from_secs(5);
 /// Versions are said to fill a disk if less than this part of it is free, and they take more than what is.
 const FREE_PART: u64 = 10;
 
-fn assigned(assignment: &Assignment) -> Copies {
+pub(crate) fn assigned(assignment: &Assignment) -> Copies {
     assignment.node.as_ref().map(|node| node.copies.clone()).unwrap_or_default()
 }
 
@@ -38,7 +38,7 @@ pub(crate) async fn run(host: Host) {
         due.retain(|volume| copies.iter().all(|(path, it)| path.volume != **volume || !it.awaits_start));
         let mut has_failed = false;
         for volume in due {
-            if let Err(why) = merge(&host, volume.as_str()).await {
+            if let Err(why) = merge(&host, volume.as_str(), false).await {
                 tracing::warn!(%volume, "{why}");
                 has_failed = true;
             }
@@ -56,28 +56,51 @@ pub(crate) async fn run(host: Host) {
     }
 }
 
-/// Returns false if this host has no such volume yet.
-pub(crate) async fn merge(host: &Host, volume: &str) -> Result<bool, String> {
+/// Returns false if this host has no such volume yet. With `wholly`, it tries again the changes that a merge has left out.
+pub(crate) async fn merge(host: &Host, volume: &str, wholly: bool) -> Result<bool, String> {
     'assigned: loop {
         let all = merges(&host.assignment(), volume);
         for merge in all.clone() {
-            let due = match host.runtime().merge_due(volume, merge.clone()).await {
-                Err(Error::NoSuchVolume(_)) => return Ok(false),
-                due => due.map_err(|error| chain(&error))?,
-            };
-            match due {
-                Due::No => {}
-                // The files that may arrive have done so. No start waits for the others, or fails because of them.
-                Due::Retry => drop(merge_here(host, volume, merge, &all).await),
-                Due::Yes => {
-                    host.runtime().images().ensure(&merge.sent.upload).await.map_err(|error| chain(&error))?;
-                    if !merge_here(host, volume, merge, &all).await? {
-                        continue 'assigned;
-                    }
+            let Some(is_done) = has_merged(host, volume, &merge, wholly).await? else { return Ok(false) };
+            if !is_done {
+                host.runtime().images().ensure(&merge.sent.upload).await.map_err(|error| chain(&error))?;
+                if !merge_here(host, volume, merge, &all).await? {
+                    continue 'assigned;
                 }
             }
         }
         return Ok(true);
+    }
+}
+
+/// Fails if a merge that is due in the volume would. It changes nothing.
+pub(crate) async fn check(host: &Host, volume: &str) -> Result<(), String> {
+    for merge in merges(&host.assignment(), volume) {
+        if has_merged(host, volume, &merge, false).await? == Some(false)
+            && let Some(trial) = try_merge(host, volume, merge).await?.filter(|it| it.may_fail)
+        {
+            trial.conflicts.check().map_err(|why| format!("the files cannot arrive in volume {volume}: {why}"))?;
+        }
+    }
+    Ok(())
+}
+
+/// `None` if this host has no such volume yet.
+pub(crate) async fn try_merge(host: &Host, volume: &str, merge: Merge) -> Result<Option<Trial>, String> {
+    let Some(is_done) = has_merged(host, volume, &merge, true).await? else { return Ok(None) };
+    let mut from = None;
+    if !is_done {
+        host.runtime().images().ensure(&merge.sent.upload).await.map_err(|error| chain(&error))?;
+        from = Some(files_of(host, &merge.sent.upload)?.1);
+    }
+    host.runtime().try_merge(volume, merge, from).await.map(Some).map_err(|error| chain(&error))
+}
+
+/// `None` if this host has no such volume yet.
+async fn has_merged(host: &Host, volume: &str, merge: &Merge, wholly: bool) -> Result<Option<bool>, String> {
+    match host.runtime().has_merged(volume, merge.clone(), wholly).await {
+        Err(Error::NoSuchVolume(_)) => Ok(None),
+        found => found.map(Some).map_err(|error| chain(&error)),
     }
 }
 

@@ -151,7 +151,7 @@ pub(crate) async fn mount_sent(
 /// them too.
 pub(crate) async fn merge_sent(host: &Host, config: &ContainerConfig) -> Result<(), String> {
     for volume in BTreeSet::from_iter(config.spec.mounts.iter().filter_map(|mount| mount.kept_source())) {
-        copies::merge(host, volume).await?;
+        copies::merge(host, volume, false).await?;
     }
     Ok(())
 }

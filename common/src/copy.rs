@@ -4,7 +4,7 @@ mod statuses;
 
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     path::{Path, PathBuf},
     str::FromStr,
@@ -34,6 +34,40 @@ pub struct Sent {
     pub statuses: Option<Statuses>,
     /// Whether these files take the place of what tasks have written: `x-shoal-send: all`.
     pub overwrites: bool,
+    /// From feature level 9 on. The upload then has no file that Git ignores, unless it `overwrites`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Rules>,
+}
+
+/// How a host merges one upload. The paths are relative to the upload, and each stands for all below it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Rules {
+    /// Whether a change replaces a task's edit: `x-shoal-send: tracked`.
+    pub wins: bool,
+    /// The volume's files stay as they are. The upload's arrive only if the volume has nothing at the path.
+    pub kept: BTreeSet<String>,
+    /// What earlier uploads have left here is only for the container's user.
+    pub private: BTreeSet<String>,
+}
+
+impl Rules {
+    /// How many paths each list may have, and how long each may be.
+    pub const PATHS_MAX: usize = 256;
+    pub const PATH_MAX_BYTES: usize = 512;
+
+    pub fn check(&self) -> Result<(), Invalid> {
+        let fits = |paths: &BTreeSet<String>| {
+            paths.len() <= Self::PATHS_MAX && paths.iter().all(|it| it.len() <= Self::PATH_MAX_BYTES)
+        };
+        let why = format!("a copy may have {} such paths of {} bytes each", Self::PATHS_MAX, Self::PATH_MAX_BYTES);
+        (fits(&self.kept) && fits(&self.private)).then_some(()).ok_or_else(|| Invalid::because("copy", "kept", why))
+    }
+}
+
+/// The outermost of `paths` at or above `path`.
+pub fn covering<'p>(paths: &BTreeSet<String>, path: &'p Path) -> Option<&'p Path> {
+    path.ancestors().filter(|it| paths.contains(&*it.to_string_lossy())).last()
 }
 
 /// What a host has to make of one path.
@@ -133,7 +167,7 @@ mod tests {
     fn of_two_nested_paths_the_one_that_was_sent_last_decides() {
         let planned = |outer, inner| {
             let row = |since| CopyAssignment {
-                sent: Sent { upload: String::new(), statuses: None, overwrites: false },
+                sent: Sent { upload: String::new(), statuses: None, overwrites: false, rules: None },
                 is_one_off: false,
                 is_rollback: false,
                 since: LogIndex(since),

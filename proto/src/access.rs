@@ -137,6 +137,7 @@ impl Call {
             Call::NodeContainersCreateVolume => (Manager, Named(Deploy)),
             Call::NodeContainersRemoveVolume => (Manager, Named(Deploy)),
             Call::NodeContainersMergeFiles => (Manager, Named(View)),
+            Call::NodeContainersTryMerge => (Manager, Named(Deploy)),
             Call::NodeContainersExamineVolume => (Manager, Named(View)),
             Call::NodeContainersFileVersions => (Manager, Named(Deploy)),
             Call::NodeLogsTaskLogs => (Manager, Host),

@@ -77,7 +77,7 @@ pub use spec::PIDS_LIMIT_DEFAULT;
 pub use supervisor::{exec::ExecConfig, supervise};
 pub use supervisor_program::SupervisorProgram;
 pub use volumes::sent::{
-    Due, Listed, MergeReport,
+    Conflicts, Dropped, Listed, MergeReport, Trial,
     aside::{AsideVersion, VersionsAction},
 };
 pub use volumes::{AboutVolume, Volume, Volumes};

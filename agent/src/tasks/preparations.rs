@@ -6,11 +6,16 @@ use shoal_common::{
     assignment::{Assignment, PreparationAssignment, TaskAssignment},
     chain,
     preparation::PreparationStatus,
+    service::Mount,
 };
 use shoal_plan::Ns;
 use shoal_proto::convert::{PreparationReport, Report};
 use shoal_rt::tasks::caught;
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 use tokio::{
     sync::watch,
     task::{AbortHandle, JoinSet, spawn_blocking},
@@ -21,7 +26,7 @@ use super::{
     config::{self, HostFiles},
     socket, template, volumes,
 };
-use crate::{Host, containers, files::Files, pulls::Pulls, resolver, session::report::Reports};
+use crate::{Host, containers, copies, files::Files, pulls::Pulls, resolver, session::report::Reports};
 
 /// The pauses before the retries of a pull that failed with a transient error. Each pull also retries its own requests.
 const PAUSES: [Duration; 2] = [Duration::from_secs(2), Duration::from_secs(8)];
@@ -94,6 +99,9 @@ impl Preparations {
         socket::choose(&mut config).await;
         volumes::check_directories(&mut config, &task.container, &task.directories).await?;
         volumes::check_new_image(self.host.runtime(), task).await?;
+        for volume in BTreeSet::from_iter(config.spec.mounts.iter().filter_map(Mount::kept_source)) {
+            copies::check(&self.host, volume).await?;
+        }
         self.files.check(id, &config.spec, &Some(template::facts_of(id, task, node))).await?;
         self.host.runtime().check(config).await.map_err(|error| chain(&error))?;
         self.check_ports(task, &assignment).await

@@ -34,21 +34,6 @@ pub enum Error {
     Unstarted { why: String, exit_code: Option<i32> },
 }
 
-/// What the hosts of these tasks say about their writable copies of sent files. The newest task on each host is asked for.
-pub async fn file_warnings(client: &Client, tasks: &[pb::Task]) -> std::collections::BTreeSet<String> {
-    let mut newest = BTreeMap::new();
-    for task in tasks.iter().filter(|task| task.node != 0 && !task.is_unknown) {
-        newest.entry(task.node).and_modify(|id: &mut u64| *id = task.id.max(*id)).or_insert(task.id);
-    }
-    let asked = newest.into_iter().map(|(node, container)| async move {
-        let containers = vec![pb::Asked { container, with_settings: true, ..Default::default() }];
-        let request = pb::DescribeContainersRequest { containers };
-        timeout(HOST_TIMEOUT * 5, client.containers(Some(node)).describe_containers(request)).await
-    });
-    let answers = join_all(asked).await.into_iter().flatten().flatten();
-    answers.flat_map(|it| it.into_inner().containers).flat_map(|it| it.file_warnings).collect()
-}
-
 /// Asks all reachable hosts at once to describe their containers, and corrects the status and spec of each task.
 pub async fn descriptions(client: &Client, of: &mut [pb::Container]) -> BTreeMap<u64, pb::Description> {
     let mut by_node: BTreeMap<u64, Vec<pb::Asked>> = BTreeMap::new();

@@ -20,7 +20,7 @@ use tokio::{task::spawn_blocking, time::sleep};
 use tonic::{Code, Status};
 
 pub use archive::{Archived, read_archive};
-pub use files::{MountPoint, MountPoints, pack_files};
+pub use files::{Choice, Choose, MountPoint, MountPoints, pack_files};
 pub use image::LocalImage;
 
 use crate::{Client, request_id};

@@ -23,6 +23,8 @@ pub(super) enum Named {
     Pulled(String),
     /// The caller reads or writes the data of this volume.
     Opened(String),
+    /// The caller compares the files of this volume with these uploads.
+    Compared { volume: String, uploads: Vec<String> },
     /// The caller looks at these containers.
     Inspected(Vec<u64>),
     /// The caller needs this right for one container, and does not enter it.
@@ -123,6 +125,9 @@ impl Named {
             }
             Call::NodeContainersRemoveVolume => volume(read::<pb::RemoveVolumeRequest>(bytes)?.name, false),
             Call::NodeContainersMergeFiles => seen(read::<pb::MergeFilesRequest>(bytes)?.volume),
+            Call::NodeContainersTryMerge => read(bytes).map(|pb::TryMergeRequest { volume, files }| {
+                Self::Compared { volume, uploads: files.into_iter().map(|it| it.upload).collect() }
+            })?,
             Call::NodeContainersExamineVolume => seen(read::<pb::ExamineVolumeRequest>(bytes)?.volume),
             Call::NodeContainersFileVersions => Self::Opened(read::<pb::FileVersionsRequest>(bytes)?.volume),
             Call::NodeDiskExportVolume => Self::Opened(read::<pb::ExportVolumeRequest>(bytes)?.name),
@@ -143,6 +148,10 @@ impl Named {
             Self::Image(image) => rights.may_inspect_image(image),
             Self::Pulled(image) => rights.may_pull(image),
             Self::Opened(name) => rights.may_open(Right::Deploy, name, Object::Volume(name)),
+            Self::Compared { volume, uploads } => {
+                rights.need(Right::Deploy, Object::Volume(volume), &format!("volume {volume:?}"))?;
+                uploads.iter().try_for_each(|upload| rights.may_pull(upload))
+            }
             // A container that has just been removed belongs to no stack any more, and reveals nothing.
             Self::Inspected(containers) => containers
                 .iter()
@@ -175,6 +184,7 @@ impl Named {
             Self::Nothing => String::new(),
             Self::Network(id) => NetworkId(*id).to_string(),
             Self::Target(name) | Self::Image(name) | Self::Pulled(name) | Self::Opened(name) => name.clone(),
+            Self::Compared { volume, .. } => volume.clone(),
             Self::Inspected(containers) => containers.first().map(name).unwrap_or_default(),
             Self::One(_, container) => name(container),
             Self::Entered { container, detail, .. } => format!("{} {detail}", name(container)).trim_end().to_owned(),

@@ -238,13 +238,14 @@ fn of_stack(spec: &StackSpec) -> Level {
         is_partial: _,
         is_for_one_off: _,
         retried: _,
-        copies: _,
+        copies,
         project: _,
         recreated: _,
         renewed: _,
     } = spec;
     let of_member = |StackService { spec, networks: _, fixed: _, after: _ }: &StackService| of_service(spec);
-    services.iter().map(of_member).chain(networks.iter().map(of_network)).fold(Level::OLDEST, Level::max)
+    let of_copies = if copies.values().any(|sent| sent.rules.is_some()) { Level::V0_5 } else { Level::OLDEST };
+    services.iter().map(of_member).chain(networks.iter().map(of_network)).fold(of_copies, Level::max)
 }
 
 fn of_service(spec: &ServiceSpec) -> Level {

@@ -161,6 +161,7 @@ async fn every_call_to_a_host_reaches_only_the_containers_and_volumes_of_granted
             NodeContainersCreateVolume: CreateVolumeRequest { name: name() },
             NodeContainersRemoveVolume: RemoveVolumeRequest { name: name() },
             NodeContainersMergeFiles: MergeFilesRequest { volume: name() },
+            NodeContainersTryMerge: TryMergeRequest { volume: name() },
             NodeContainersExamineVolume: ExamineVolumeRequest { volume: name() },
             NodeContainersFileVersions: FileVersionsRequest { volume: name() },
             NodeDiskExportVolume: ExportVolumeRequest { name: name() },

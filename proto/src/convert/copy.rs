@@ -2,7 +2,7 @@
 
 use shoal_common::{
     Invalid, LogIndex,
-    copy::{Copies, CopyAssignment, CopyPath, FileStatus, Sent, Statuses},
+    copy::{Copies, CopyAssignment, CopyPath, FileStatus, Rules, Sent, Statuses},
     project::Project,
 };
 
@@ -16,20 +16,32 @@ const STATUSES: [(FileStatus, pb::FileStatus); 5] = [
     (FileStatus::Omitted, pb::FileStatus::Omitted),
 ];
 
-pub fn sent(pb::SentFiles { path, upload, statuses, overwrites }: pb::SentFiles) -> Result<(CopyPath, Sent), Invalid> {
+pub fn sent(files: pb::SentFiles) -> Result<(CopyPath, Sent), Invalid> {
+    let pb::SentFiles { path, upload, statuses, overwrites, rules } = files;
+    let rules = rules.map(|pb::MergeRules { wins, kept, private }| Rules {
+        wins,
+        kept: kept.into_iter().collect(),
+        private: private.into_iter().collect(),
+    });
+    rules.iter().try_for_each(Rules::check)?;
     let status = |(path, number): (String, i32)| {
         let known = STATUSES.iter().find(|(_, it)| i32::from(*it) == number);
         Ok((path, known.ok_or_else(|| Invalid::new("statuses", number, "the status of a file"))?.0))
     };
     let statuses = statuses.map(|it| Statuses::new(it.listed.into_iter().map(status).collect::<Result<_, Invalid>>()?));
-    Ok((path.parse()?, Sent { upload, statuses: statuses.transpose()?, overwrites }))
+    Ok((path.parse()?, Sent { upload, statuses: statuses.transpose()?, overwrites, rules }))
 }
 
-pub fn sent_message(path: &CopyPath, Sent { upload, statuses, overwrites }: Sent) -> pb::SentFiles {
+pub fn sent_message(path: &CopyPath, Sent { upload, statuses, overwrites, rules }: Sent) -> pb::SentFiles {
+    let rules = rules.map(|Rules { wins, kept, private }| pb::MergeRules {
+        wins,
+        kept: kept.into_iter().collect(),
+        private: private.into_iter().collect(),
+    });
     let number = |status| STATUSES.iter().find(|(it, _)| *it == status).map_or(0, |(_, it)| i32::from(*it));
     let listed = |all: Statuses| all.listed().iter().map(|(path, status)| (path.clone(), number(*status))).collect();
     let statuses = statuses.map(|all| pb::FileStatuses { listed: listed(all) });
-    pb::SentFiles { path: path.to_string(), upload, statuses, overwrites }
+    pb::SentFiles { path: path.to_string(), upload, statuses, overwrites, rules }
 }
 
 pub(super) fn copies(all: Vec<pb::CopyAssignment>) -> Result<Copies, Invalid> {

@@ -1,23 +1,26 @@
 //! The writable copies of sent files in this host's volumes.
 
-use shoal_common::{copy::Merge, path_volume};
-use std::{
-    io,
-    path::{Path, PathBuf},
-};
+use shoal_common::{copy::Merge, path_volume, unnamed::Holds, upload::SENT_ENTRY};
+use std::{io, path::PathBuf};
 
 use super::{Runtime, blocking};
 use crate::{
-    AsideVersion, Due, Error, MergeReport, Mount, MountSource, VersionsAction,
+    AsideVersion, Error, MergeReport, Trial, VersionsAction,
     volumes::{
-        self,
-        sent::{Copied, aside, databases},
+        self, search,
+        sent::{Copied, aside},
     },
 };
 
 impl Runtime {
-    pub async fn merge_due(&self, volume: &str, merge: Merge) -> Result<Due, Error> {
-        self.in_copy("read the record in", volume, move |copied| copied.due(&merge)).await
+    /// With `wholly`, a merge that has left a change out does not count.
+    pub async fn has_merged(&self, volume: &str, merge: Merge, wholly: bool) -> Result<bool, Error> {
+        self.in_copy("read the record in", volume, move |copied| copied.has_had(&merge, wholly)).await
+    }
+
+    /// `from` is the upload. It may be missing if the volume [has had](Self::has_merged) the whole merge.
+    pub async fn try_merge(&self, volume: &str, merge: Merge, from: Option<PathBuf>) -> Result<Trial, Error> {
+        self.in_copy("compare sent files with", volume, move |copied| copied.try_merge(&merge, from.as_deref())).await
     }
 
     /// Merges the upload at `from` into a volume. Does nothing and returns false unless that `is_current` once no other merge runs.
@@ -49,10 +52,15 @@ impl Runtime {
         self.in_copy("compare the files in", volume, |copied| copied.is_as_sent()).await
     }
 
-    /// `None` if the volume has too many files to tell.
+    /// `None` if that is not certain.
     pub async fn has_database(&self, volume: &str) -> Result<Option<bool>, Error> {
-        let is_copy = path_volume::is_copy(volume);
-        self.in_copy("search for databases in", volume, move |copied| databases::search(copied.path, is_copy)).await
+        let part = if path_volume::is_copy(volume) { SENT_ENTRY } else { "" };
+        let found = self.in_copy("search for databases in", volume, move |copied| Ok(search(&copied.path.join(part))));
+        Ok(match found.await? {
+            Holds::Database | Holds::Sqlite | Holds::Dump => Some(true),
+            Holds::Files => Some(false),
+            Holds::Unknown => None,
+        })
     }
 
     /// Acts on the versions that merges have set aside at or below `path`, and returns them.
@@ -65,17 +73,6 @@ impl Runtime {
     ) -> Result<Vec<AsideVersion>, Error> {
         self.in_copy("handle the versions in", volume, move |copied| aside::act(copied.path, &path, number, action))
             .await
-    }
-
-    /// Where the container's writable copies of sent files differ from its uploads. This reads files.
-    pub fn file_warnings(&self, id: &str) -> Vec<String> {
-        let Ok(record) = self.record(id) else { return Vec::new() };
-        let warning = |mount: &Mount| {
-            let MountSource::Volume(name) = &mount.source else { return None };
-            let (subpath, files) = (Path::new(&mount.volume.subpath), record.options.sent_files.get(&mount.target)?);
-            Copied { path: &self.volume_path(name), instance: None }.warning(subpath, files, &mount.target)
-        };
-        record.options.mounts.iter().filter_map(warning).collect()
     }
 
     async fn in_copy<T: Send + 'static>(

@@ -7,6 +7,7 @@ use std::{
     path::{Component, Path},
 };
 
+use super::private;
 use crate::{
     ContainerConfig, Error, Mount, MountSource,
     container::{
@@ -94,8 +95,13 @@ pub(crate) fn make_sources(record: &Record, known: &mut Volumes) -> Result<(), E
 /// must be mounted, and no process runs in it yet.
 pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
     let filling = || os("copy the image's files into a volume (volume-nocopy leaves it empty)");
-    let mut attached = BTreeMap::new();
+    let (mut attached, user) = (BTreeMap::new(), || user_of(record, dir));
     for mount in &record.options.mounts {
+        if let MountSource::Bind(source) = &mount.source
+            && let Some(own) = private::own_tree(record, dir, source)
+        {
+            user().and_then(|it| private::provide(source, &own, it)).map_err(os("give sent files to its user"))?;
+        }
         let MountSource::Volume(name) = &mount.source else { continue };
         let mounted = match attached.get(name) {
             Some(mounted) => *mounted,
@@ -112,7 +118,10 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
         if let Some(files) = sent_files {
             let instance = volumes::about(volumes_dir, name).ok().and_then(|about| about.copy);
             let copied = sent::Copied { path: &volumes_dir.join(name), instance };
-            copied.prepare(Path::new(part), files).map_err(os("copy sent files into a volume"))?;
+            let writer = (!mount.read_only).then(user).transpose();
+            writer
+                .and_then(|it| copied.prepare(Path::new(part), files, it))
+                .map_err(os("copy sent files into a volume"))?;
         }
     }
     let own = dir.volumes();
@@ -131,11 +140,25 @@ fn create_part(record: &Record, dir: &Dir, volume: &Path, mount: &Mount) -> io::
         inner.target.strip_prefix(&mount.target).map_or(Ok(()), |below| subpath::create(volume, &part.join(below)))?;
     }
     if mount.read_only {
-        return Ok(());
+        // The copy lacks what Git ignores, such as a file that is sent by itself.
+        let sent = record.options.mounts.iter().filter_map(|inner| {
+            let MountSource::Bind(source) = &inner.source else { return None };
+            let below = inner.target.strip_prefix(&mount.target).ok()?;
+            source.starts_with(&record.layers_dir).then(|| (part.join(below), source.is_dir()))
+        });
+        return Vec::from_iter(sent).iter().try_for_each(|(path, is_directory)| match is_directory {
+            true => subpath::create(volume, path),
+            false => subpath::create_file(volume, path),
+        });
     }
+    subpath::hand_over(volume, part, &root, &mount.target, user_of(record, dir)?)
+}
+
+/// The uid and the gid of the container's first process.
+fn user_of(record: &Record, dir: &Dir) -> io::Result<(u32, u32)> {
+    let root = dir.at("rootfs");
     let (passwd, group) = (rootfs::read_small(&root, "/etc/passwd")?, rootfs::read_small(&root, "/etc/group")?);
-    let user = user::resolve(&record.user, &passwd, &group).map_err(io::Error::other)?;
-    subpath::hand_over(volume, part, &root, &mount.target, (user.uid, user.gid))
+    user::resolve(&record.user, &passwd, &group).map(|it| (it.uid, it.gid)).map_err(io::Error::other)
 }
 
 /// The volumes whose data may be on another machine.

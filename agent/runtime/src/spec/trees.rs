@@ -10,7 +10,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::MASKED;
+use super::{MASKED, private};
 use crate::{
     Mount, MountSource,
     container::{
@@ -92,7 +92,7 @@ impl Trees {
             let tree = volume(record, &dir.volumes().join(name), "");
             wanted(tree, "a volume".to_owned(), target, Kind::Files)
         });
-        let all = others.into_iter().chain(of_image).chain(mounts.map(|mount| of_user(record, mount)));
+        let all = others.into_iter().chain(of_image).chain(mounts.map(|mount| of_user(record, dir, mount)));
         let mut wanted: Vec<Wanted> = all.collect::<Result<_, _>>()?;
         wanted.sort_by_key(|it| it.target.components().count());
         Ok(Self { wanted, is_read_only: record.options.read_only })
@@ -180,7 +180,7 @@ fn bind(source: &Path, target: &Path, kind: Kind) -> Result<Wanted, Failure> {
     wanted(Tree::bind(source, Depth::Top), source.display().to_string(), target, kind)
 }
 
-fn of_user(record: &Record, mount: &Mount) -> Result<Wanted, Failure> {
+fn of_user(record: &Record, dir: &Dir, mount: &Mount) -> Result<Wanted, Failure> {
     let subpath = &mount.volume.subpath;
     let (tree, what) = match &mount.source {
         MountSource::Tmpfs {} => {
@@ -189,7 +189,11 @@ fn of_user(record: &Record, mount: &Mount) -> Result<Wanted, Failure> {
         }
         // This one may have devices, because the user may mount one.
         MountSource::Bind(path) => {
-            let tree = Tree::bind(path, if mount.bind.not_recursive { Depth::Top } else { Depth::All });
+            let own = private::own_tree(record, dir, path).filter(|it| it.exists());
+            let tree = Tree::bind(
+                own.as_ref().unwrap_or(path),
+                if mount.bind.not_recursive { Depth::Top } else { Depth::All },
+            );
             let is_private = mount.bind.propagation == Propagation::Private;
             (tree.and_then(|tree| changed(tree, is_private, Tree::make_private)), path.display().to_string())
         }

@@ -1,11 +1,14 @@
 //! Searches a volume for a database.
 
 use rustix::fs::OFlags;
-use shoal_common::{database, unnamed::Holds};
+use shoal_common::{
+    database::{self, Kind},
+    unnamed::Holds,
+};
 use std::{
     collections::VecDeque,
     fs::{self, DirEntry, File},
-    io::{self, Read as _},
+    io,
     os::unix::fs::OpenOptionsExt as _,
     path::Path,
     time::{Duration, Instant},
@@ -13,8 +16,6 @@ use std::{
 
 /// The start and the end of a task are reported only after a search.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How much of a file tells text from binary data.
-const HEAD_BYTES: u64 = 512;
 /// How many names a search of the top reads. That takes milliseconds, however large the volume is.
 const TOP_ENTRIES: usize = 10_000;
 
@@ -39,16 +40,13 @@ fn walk(volume: &Path, deadline: Instant, mut entries: usize) -> io::Result<Hold
             entries -= 1;
             let entry = entry?;
             let Some(kind) = unless_gone(entry.file_type())? else { continue };
-            match unless_gone(judge(&entry, directory == volume))? {
+            match unless_gone(judge(&entry, kind.is_file(), directory == volume))?.flatten() {
                 Some(Holds::Database) => return Ok(Holds::Database),
                 Some(Holds::Sqlite) => (has_sqlite, entries) = (true, entries.min(TOP_ENTRIES)),
                 Some(Holds::Dump) => has_dump = true,
                 Some(Holds::Unknown) => is_unsure = true,
-                // An empty file may be a mount point, or a lock.
-                Some(Holds::Files) if !has_files && kind.is_file() => {
-                    has_files = unless_gone(entry.metadata())?.is_some_and(|inode| inode.len() > 0);
-                }
-                Some(Holds::Files) | None => {}
+                Some(Holds::Files) => has_files = true,
+                None => {}
             }
             pending.extend(kind.is_dir().then(|| entry.path()));
         }
@@ -62,37 +60,20 @@ fn walk(volume: &Path, deadline: Instant, mut entries: usize) -> io::Result<Hold
     })
 }
 
-fn judge(entry: &DirEntry, is_at_top: bool) -> io::Result<Holds> {
-    let name = entry.file_name();
-    let (text, name) = (name.to_string_lossy(), Path::new(&name));
-    let (is_known, is_current) = (database::has_known_name(name), text == "CURRENT");
+/// `None` for an empty file, which may be a mount point or a lock, and for anything else that has no content.
+fn judge(entry: &DirEntry, is_file: bool, is_at_top: bool) -> io::Result<Option<Holds>> {
+    let (path, bytes) = (entry.path(), if is_file { entry.metadata()?.len() } else { 0 });
     // Redis writes its dump under a temporary name first.
-    if is_at_top && name.extension().is_some_and(|it| it == "rdb") && (is_known || text.starts_with("temp-")) {
-        return Ok(Holds::Dump);
-    }
-    if !is_known {
-        return Ok(Holds::Files);
-    }
-    if (database::marks_its_directory(name) && !is_current) || text.starts_with("appendonly") {
-        return Ok(Holds::Database);
-    }
-    // Other programs use the remaining names too, so the content decides.
-    let head = if entry.file_type()?.is_file() { head(&entry.path())? } else { Vec::new() };
-    let header: &[u8] = if is_current { b"MANIFEST-" } else { database::SQLITE_HEADER };
-    Ok(match (head.starts_with(header), head.contains(&0)) {
-        (true, _) if is_current => Holds::Database,
-        (true, _) => Holds::Sqlite,
-        (false, true) => Holds::Unknown,
-        (false, false) => Holds::Files,
-    })
-}
-
-/// The program may have replaced the file by a link or a pipe meanwhile.
-fn head(path: &Path) -> io::Result<Vec<u8>> {
+    let is_new_dump = entry.file_name().to_str().is_some_and(|it| it.starts_with("temp-") && it.ends_with(".rdb"));
+    // The program may have replaced the file by a link or a pipe meanwhile.
     let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::NOCTTY).bits().cast_signed();
-    let mut head = Vec::new();
-    File::options().read(true).custom_flags(flags).open(path)?.take(HEAD_BYTES).read_to_end(&mut head)?;
-    Ok(head)
+    Ok(match database::of(&path, bytes, || File::options().read(true).custom_flags(flags).open(&path))? {
+        kind if is_at_top && (is_new_dump || kind == Some(Kind::RedisDump)) => Some(Holds::Dump),
+        Some(Kind::Mark | Kind::RedisLog) => Some(Holds::Database),
+        Some(Kind::Sqlite) => Some(Holds::Sqlite),
+        Some(Kind::Binary | Kind::RedisDump) => Some(Holds::Unknown),
+        None => (bytes > 0).then_some(Holds::Files),
+    })
 }
 
 /// The program goes on deleting files during the search.
@@ -110,6 +91,7 @@ mod tests {
         for (script, holds) in [
             ("mkdir -p 17/main; echo 17 >17/main/PG_VERSION", Holds::Database),
             ("sqlite3 app.db 'create table t(n)'", Holds::Sqlite),
+            ("mkdir -p a/b/c/d; sqlite3 a/b/c/d/rows 'create table t(n)'", Holds::Sqlite),
             ("sqlite3 app.db 'create table t(n)'; mkdir pg; echo 17 >pg/PG_VERSION", Holds::Database),
             ("echo MANIFEST-000001 >CURRENT", Holds::Database),
             ("echo REDIS >dump.rdb; mkdir appendonlydir", Holds::Database),

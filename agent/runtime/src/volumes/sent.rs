@@ -1,43 +1,89 @@
 //! Merges sent files into a volume, for mounts with the label [`shoal_common::setting::SENT_FILES`].
 //!
-//! [`rule`] decides about each path, and [`update`] carries that out. A record in the volume has what was last sent to each path, and
+//! [`plan`] finds the changes, [`rule`] decides about each, and [`update`] carries that out.
+//! A record in the volume has what was last sent to each path, and
 //! [`aside`] what has been displaced. Both lie beside the mounted directory, so they travel with snapshots and moves.
 
 pub(crate) mod aside;
-pub(crate) mod databases;
+mod databases;
 mod legacy;
+mod plan;
 mod record;
 mod rule;
 mod tree;
 mod update;
 
 use shoal_common::{copy::Merge, data::VolumeInstanceId};
-use std::{io, ops::ControlFlow, path::Path};
+use std::{
+    collections::BTreeSet,
+    io,
+    ops::ControlFlow,
+    path::{Path, PathBuf},
+};
 
 use crate::SentFiles;
+use plan::Plan;
 pub use record::Listed;
 use record::{Directory, Name, Record, Summary};
-use tree::{Tree, Upload};
+use rule::OnConflict;
+use tree::{Content, Readers, Tree, Upload};
 
-/// Whether a merge would do anything.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Due {
-    No,
-    /// It has been done, but has withheld changes. Their causes may have gone since.
-    Retry,
-    Yes,
+/// The changes that cannot arrive in a directory. The paths are relative to it.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Conflicts {
+    /// A task has written there.
+    pub edited: Listed,
+    /// The volume has a database there.
+    pub databases: Listed,
 }
 
-/// Where a directory differs from what its user has sent. The paths are relative to it.
+impl Conflicts {
+    fn of(subpath: &Path, all: &BTreeSet<Name>, databases: &BTreeSet<Name>) -> Self {
+        let edited = Listed::of(subpath, all.difference(databases));
+        Self { edited, databases: Listed::of(subpath, all.intersection(databases)) }
+    }
+
+    /// Fails if there is any, and names the first.
+    pub fn check(&self) -> Result<(), String> {
+        let keep = "x-shoal-keep: [PATH] keeps the cluster's";
+        match (self.databases.first.first(), self.edited.first.first()) {
+            (Some(path), _) => Err(format!("{path:?} is a database; {keep}, and a read-only mount sends yours")),
+            (_, Some(path)) => {
+                Err(format!("a task has written {path:?}; {keep}, and x-shoal-send: tracked sends yours"))
+            }
+            (None, None) => Ok(()),
+        }
+    }
+}
+
+/// What merges have done to a directory. The paths are relative to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct MergeReport {
-    /// The change is withheld, because a task has written there.
-    pub edited: Listed,
-    /// The change is withheld, because the volume has a database there.
-    pub databases: Listed,
+    pub conflicts: Conflicts,
     /// The upload no longer has them, and they stay.
     pub kept: Listed,
     pub set_aside: Listed,
+}
+
+/// What a merge would do.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Trial {
+    pub conflicts: Conflicts,
+    /// Whether a conflict makes it fail.
+    pub may_fail: bool,
+    pub dropped: Vec<Dropped>,
+}
+
+/// A file that an earlier upload has brought, and that this one lacks.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Dropped {
+    /// Relative to the directory.
+    pub path: PathBuf,
+    /// Of the version that was sent.
+    pub sha256: String,
+    /// The merge would remove it, unless a task has changed it.
+    pub is_removed: bool,
+    pub is_private: bool,
 }
 
 /// A volume with a writable copy.
@@ -48,9 +94,10 @@ pub(crate) struct Copied<'a> {
 }
 
 impl Copied<'_> {
-    pub(crate) fn due(self, merge: &Merge) -> io::Result<Due> {
+    /// With `wholly`, a merge that has left a change out does not count.
+    pub(crate) fn has_had(self, merge: &Merge, wholly: bool) -> io::Result<bool> {
         let Summary { directories } = Tree::open(self.path)?.read_record()?;
-        Ok(directories.get(&merge.subpath).map_or(Due::Yes, |it| it.due(merge, self.instance)))
+        Ok(directories.get(&merge.subpath).is_some_and(|it| it.has_had(merge, self.instance, wholly)))
     }
 
     /// Merges the upload at `from`. Does nothing and returns false unless that `is_current` once no other merge runs.
@@ -61,28 +108,71 @@ impl Copied<'_> {
             return Ok(false);
         }
         let mut record: Record = tree.read_record()?;
-        if record.directories.get(&merge.subpath).is_none_or(|it| it.due(merge, self.instance) != Due::No) {
-            update::run(&tree, &mut record, merge, &upload, self.instance)?;
+        if !record.directories.get(&merge.subpath).is_some_and(|it| it.has_had(merge, self.instance, true)) {
+            let on_conflict = record.on_conflict(merge, self.instance);
+            update::run(&tree, &mut record, merge, &upload, self.instance, on_conflict)?;
         }
         Ok(true)
     }
 
+    /// `from` is the upload. It may be missing if the volume [has had](Self::has_had) the whole merge.
+    pub(crate) fn try_merge(self, merge: &Merge, from: Option<&Path>) -> io::Result<Trial> {
+        let (upload, tree) = (from.map(Upload::list).transpose()?, Tree::open(self.path)?);
+        tree.lock()?;
+        let mut record: Record = tree.read_record()?;
+        let may_fail = record.on_conflict(merge, self.instance) == OnConflict::Fail;
+        let (conflicts, names, gone) = match &upload {
+            Some(upload) => {
+                let plan = Plan::new(&tree, &mut record, (merge, upload), OnConflict::Fail)?;
+                let conflicts = Conflicts::of(&merge.subpath, &plan.conflicts, &plan.databases);
+                (conflicts, plan.dropped().cloned().collect(), plan.gone)
+            }
+            None => {
+                let is_own = |name: &Name| merge.spared.iter().all(|inner| !name.0.starts_with(inner));
+                let kept = record.marks.iter().filter(|(name, mark)| mark.is_kept && is_own(name));
+                (Conflicts::default(), Vec::from_iter(kept.map(|(name, _)| name.clone())), BTreeSet::new())
+            }
+        };
+        let dropped = names.iter().filter_map(|name| {
+            let Content::File { sha256, .. } = record.files.get(name)? else { return None };
+            let path = name.0.strip_prefix(&merge.subpath).ok()?.to_owned();
+            let is_private = record.marks.get(name).is_some_and(|it| it.is_private);
+            Some(Dropped { path, sha256: sha256.clone(), is_removed: gone.contains(name), is_private })
+        });
+        Ok(Trial { conflicts, may_fail, dropped: dropped.collect() })
+    }
+
     /// Prepares the directory `subpath` for a container. If the log names its files, the daemon has merged them, unless the volume
-    /// is new.
-    pub(crate) fn prepare(self, subpath: &Path, sent: &SentFiles) -> io::Result<()> {
+    /// is new. `writer` is the uid and the gid of a container that may write there.
+    pub(crate) fn prepare(self, subpath: &Path, sent: &SentFiles, writer: Option<(u32, u32)>) -> io::Result<()> {
         let tree = Tree::open(self.path)?;
         tree.lock()?;
         let mut record: Record = tree.read_record()?;
         let is_filled = record.directories.iter().any(|(path, it)| subpath.starts_with(path) && !it.upload.is_empty());
         match &sent.merge {
             Some(_) if is_filled => {}
-            Some(merge) => update::run(&tree, &mut record, merge, &Upload::list(&sent.path)?, self.instance)?,
+            Some(merge) => {
+                update::run(&tree, &mut record, merge, &Upload::list(&sent.path)?, self.instance, OnConflict::Skip)?;
+            }
             None => legacy::merge(&tree, &mut record, subpath, sent, self.instance)?,
         }
-        let paths = record.files.keys().map(|name| name.0.as_path()).filter(|path| path.starts_with(subpath));
-        if !record.directories.get(subpath).is_some_and(|it| it.is_handed_over) && tree.hand_over(subpath, paths)? {
+        let is_private = |name: &&Name| record.marks.get(*name).is_some_and(|it| it.is_private);
+        // Root reads the private files of any other user.
+        let reader = writer.filter(|it| it.0 != 0).or(record.reader).or(writer);
+        let mut is_changed = std::mem::replace(&mut record.reader, reader) != reader;
+        for name in record.files.keys().filter(|_| is_changed).filter(is_private) {
+            tree.set_readers(&name.0, Readers::Only(reader))?;
+        }
+        let public = record.files.keys().filter(|name| !is_private(name) && name.0.starts_with(subpath));
+        if !record.directories.get(subpath).is_some_and(|it| it.is_handed_over)
+            && tree.hand_over(subpath, public.map(|name| name.0.as_path()))?
+        {
             record.directories.entry(subpath.to_owned()).or_default().is_handed_over = true;
-            tree.write_record(&record)?;
+            is_changed = true;
+        }
+        // On a full disk, the next start does the same again.
+        if is_changed && let Err(error) = tree.write_record(&record) {
+            return if error.kind() == io::ErrorKind::StorageFull { Ok(()) } else { Err(error) };
         }
         Ok(())
     }
@@ -101,8 +191,7 @@ impl Copied<'_> {
             // On a full disk, they are reported again.
             let _ = tree.write_record(&record);
         }
-        let edited = Listed::of(subpath, conflicts.difference(&databases));
-        Ok(MergeReport { edited, databases: Listed::of(subpath, databases.iter()), kept, set_aside })
+        Ok(MergeReport { conflicts: Conflicts::of(subpath, &conflicts, &databases), kept, set_aside })
     }
 
     /// Whether the volume has the files of its uploads, and no others. Directories do not count.
@@ -123,28 +212,6 @@ impl Copied<'_> {
             return Ok(false);
         }
         record.files.iter().try_fold(true, |is_same, (name, content)| Ok(is_same && tree.has(&name.0, content)?))
-    }
-
-    /// Says where the directory that a container has at `target` differs from its upload, for clients that do not ask for a
-    /// [`MergeReport`].
-    pub(crate) fn warning(self, subpath: &Path, sent: &SentFiles, target: &Path) -> Option<String> {
-        let Summary { directories } = Tree::open(self.path).and_then(|tree| tree.read_record()).ok()?;
-        let directory = directories.get(subpath)?;
-        if let Some(warning) = legacy::warning(directory, sent, target) {
-            return Some(warning);
-        }
-        let Listed { first, count } = Listed::of(subpath, directory.conflicts.iter());
-        let named = Vec::from_iter(first.iter().map(|path| format!("{:?}", target.join(path))));
-        let more = match count - named.len() as u64 {
-            0 => String::new(),
-            count => format!(" and {count} more"),
-        };
-        (count > 0).then(|| {
-            format!(
-                "a task has written {}{more}, so your version has not arrived; to get it, remove the task's and restart",
-                named.join(", ")
-            )
-        })
     }
 }
 

@@ -34,6 +34,17 @@ pub(crate) fn create(volume: &Path, path: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Creates an empty file, unless something is there.
+pub(crate) fn create_file(volume: &Path, path: &Path) -> io::Result<()> {
+    let (above, name) = path.parent().zip(path.file_name()).ok_or(Errno::INVAL)?;
+    create(volume, above)?;
+    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+    match rustix::fs::openat(directory(volume, &Path::new(".").join(above))?, name, flags, Mode::from_raw_mode(0o644)) {
+        Ok(_) | Err(Errno::EXIST) => Ok(()),
+        Err(error) => Err(error.into()),
+    }
+}
+
 /// Lets the container write to a directory that is still as it was created, possibly for another container. It gets the
 /// owner and the mode that the image has at `target`. If those are as plain, it goes to `user`, a uid and a gid.
 pub(crate) fn hand_over(volume: &Path, path: &Path, rootfs: &Path, target: &Path, user: (u32, u32)) -> io::Result<()> {

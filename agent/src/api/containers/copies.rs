@@ -1,9 +1,12 @@
 //! The calls about writable copies of sent files.
 
-use shoal_common::Generation;
-use shoal_proto::pb;
-use shoal_runtime::{AsideVersion, Error, Listed, MergeReport, VersionsAction};
-use std::time::Duration;
+use shoal_common::{
+    Generation, LogIndex, chain,
+    copy::{self, CopyAssignment, covering},
+};
+use shoal_proto::{convert, pb};
+use shoal_runtime::{AsideVersion, Conflicts, Dropped, Error, Listed, MergeReport, Trial, VersionsAction};
+use std::{os::unix::ffi::OsStringExt as _, time::Duration};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -13,6 +16,7 @@ use crate::{Host, copies};
 /// How long to wait for an assignment that the client knows of already.
 const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(20);
 const VERSIONS_LISTED: usize = 5_000;
+const DROPPED_LISTED: usize = 10_000;
 
 pub(super) async fn merge(host: &Host, asked: pb::MergeFilesRequest) -> Result<pb::MergeFilesReply, Status> {
     let (pb::MergeFilesRequest { volume, generation }, mut assignments) = (asked, host.assignments());
@@ -21,17 +25,48 @@ pub(super) async fn merge(host: &Host, asked: pb::MergeFilesRequest) -> Result<p
         return Err(Status::unavailable("it has not got its new assignment"));
     }
     let mut reports = Vec::new();
-    if copies::merge(host, &volume).await.map_err(Status::failed_precondition)? {
+    if copies::merge(host, &volume, true).await.map_err(Status::failed_precondition)? {
         for merge in copies::merges(&host.assignment(), &volume) {
             let subpath = merge.subpath.to_string_lossy().into_owned();
             let report = host.runtime().merge_report(&volume, merge.subpath).await.map_err(refused)?;
-            let MergeReport { edited, databases, kept, set_aside } = report;
-            let [edited, databases, kept, set_aside] =
-                [edited, databases, kept, set_aside].map(|Listed { first, count }| Some(pb::FileList { first, count }));
+            let MergeReport { conflicts: Conflicts { edited, databases }, kept, set_aside } = report;
+            let [edited, databases, kept, set_aside] = [edited, databases, kept, set_aside].map(file_list);
             reports.push(pb::MergeReport { subpath, edited, databases, kept, set_aside });
         }
     }
     Ok(pb::MergeFilesReply { reports })
+}
+
+pub(super) async fn try_merge(host: &Host, asked: pb::TryMergeRequest) -> Result<pb::TryMergeReply, Status> {
+    let (mut all, mut tried, mut trials) = (copies::assigned(&host.assignment()), Vec::new(), Vec::new());
+    for files in asked.files {
+        let (path, sent) = convert::sent(files).map_err(|why| Status::invalid_argument(chain(&why)))?;
+        tried.push(path.subpath.clone());
+        let since = LogIndex(u64::MAX);
+        all.insert(path, CopyAssignment { sent, is_one_off: false, is_rollback: false, since, awaits_start: false });
+    }
+    for merge in copy::merges(&all, &asked.volume) {
+        let Some(subpath) = tried.iter().find(|it| merge.subpath == **it).cloned() else { continue };
+        let kept = merge.sent.rules.clone().unwrap_or_default().kept;
+        let trial = copies::try_merge(host, &asked.volume, merge).await.map_err(Status::failed_precondition)?;
+        let Some(Trial { conflicts: Conflicts { edited, databases }, mut dropped, .. }) = trial else { break };
+        dropped.sort_by_cached_key(|it| (covering(&kept, &it.path).is_some(), it.path.iter().count()));
+        let row = |Dropped { path, sha256, is_removed, is_private }| pb::DroppedFile {
+            path: path.into_os_string().into_vec(),
+            sha256,
+            is_removed,
+            is_private,
+        };
+        let has_more = dropped.get(DROPPED_LISTED).is_some_and(|it| covering(&kept, &it.path).is_none());
+        let ([edited, databases], dropped) =
+            ([edited, databases].map(file_list), dropped.into_iter().take(DROPPED_LISTED).map(row).collect());
+        trials.push(pb::MergeTrial { subpath, edited, databases, dropped, has_more });
+    }
+    Ok(pb::TryMergeReply { trials })
+}
+
+fn file_list(Listed { first, count }: Listed) -> Option<pb::FileList> {
+    (count > 0).then_some(pb::FileList { first, count })
 }
 
 pub(super) async fn examine(host: &Host, asked: pb::ExamineVolumeRequest) -> Result<pb::ExamineVolumeReply, Error> {

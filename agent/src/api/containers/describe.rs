@@ -41,7 +41,7 @@ pub(super) fn container(host: &Host, assignment: &Assignment, asked: pb::Asked) 
         task_health: state.map(|state| health(state).to_string()).unwrap_or_default(),
         settings,
         wiring,
-        file_warnings: if with_settings { runtime.file_warnings(&id) } else { Vec::new() },
+        file_warnings: Vec::new(),
         volume_paths,
     }
 }

@@ -265,6 +265,11 @@ impl node_containers_server::NodeContainers for Sessions {
         copies::merge(&self.host, request.into_inner()).await.map(Response::new)
     }
 
+    async fn try_merge(&self, request: Request<pb::TryMergeRequest>) -> Result<Response<pb::TryMergeReply>, Status> {
+        self.check(&request)?;
+        copies::try_merge(&self.host, request.into_inner()).await.map(Response::new)
+    }
+
     async fn examine_volume(
         &self,
         request: Request<pb::ExamineVolumeRequest>,

@@ -47,7 +47,7 @@ keys! {
         pub recursive: Option<Spanned<String>>,
         /// What the path holds. The default is what each host finds there.
         pub data: Option<DataKind> as "x-shoal-data",
-        /// Which files of a relative path `shoal up` sends. The default is a guess.
+        /// Which files of a relative path `shoal up` sends, and whether they replace the edits of tasks.
         pub send: Option<SentPart> as "x-shoal-send",
     }
 
@@ -95,7 +95,7 @@ crate::read::parsed!(DataKind, None);
 crate::read::parsed!(OnChange, None);
 
 words! {
-    pub enum SentPart { All = "all", Nothing = "none", }
+    pub enum SentPart { All = "all", Tracked = "tracked", Nothing = "none", }
     pub enum MountKind { Volume = "volume", Bind = "bind", Tmpfs = "tmpfs", }
 }
 

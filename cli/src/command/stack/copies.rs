@@ -1,14 +1,10 @@
-//! Waits until the writable copies of services have the files that the managers name, and says what has not arrived.
+//! Waits until the writable copies of services have the files that the managers name, and fails if some have not arrived.
 
 use futures::future::join_all;
-use shoal_client::{Client, containers, projects, wait::tasks};
+use shoal_client::{Client, projects};
 use shoal_common::{copy::CopyPath, setting::SENT_FILES};
 use shoal_proto::pb;
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::Path,
-    time::Duration,
-};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 use tokio::time::timeout;
 
 use crate::{
@@ -17,7 +13,7 @@ use crate::{
 };
 
 /// A host may have to fetch 256 MiB, and to write 100,000 files.
-const MERGE_TIMEOUT: Duration = Duration::from_secs(600);
+pub(super) const MERGE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Fails if a host cannot merge. Returns a sentence for each copy that has other files than any of these services names. Call it
 /// once their updates have ended, because it does not wait for a task's start.
@@ -28,10 +24,6 @@ pub(super) async fn confirm(client: &Client, stack: &str, specs: &[&pb::ServiceS
     }
     let mut named = projects::stack(client, stack).await?.unwrap_or_default().copies;
     named.retain(|copy| mounts.iter().any(|(path, ..)| *path == copy.path));
-    let unnamed = mounts.iter().filter(|(path, ..)| named.iter().all(|copy| copy.path != *path));
-    for name in BTreeSet::from_iter(unnamed.map(|(.., spec)| &spec.name)) {
-        warn_of_tasks(client, name).await;
-    }
     let (mut asked, mut others, mut wrong) = (BTreeMap::new(), Vec::new(), Vec::new());
     for copy in &named {
         let volume = copy.path.parse::<CopyPath>()?.volume.to_string();
@@ -62,7 +54,8 @@ pub(super) async fn confirm(client: &Client, stack: &str, specs: &[&pb::ServiceS
         for report in reports.into_iter().flat_map(|it| it.into_inner().reports) {
             let at = format!("{volume}/{}", report.subpath);
             let target = mounts.iter().find(|(path, ..)| *path == at).map_or(&at, |(_, mount, _)| &mount.target);
-            sentences(&volume, Path::new(target), report).into_iter().for_each(out::note);
+            wrong.extend(conflicts(Path::new(target), [&report.edited, &report.databases]));
+            notes(&volume, Path::new(target), &report).into_iter().flatten().for_each(out::note);
         }
     }
     if wrong.is_empty() { Ok(others) } else { Err(Failure::new(Exit::NotConverged, wrong.join("\n"))) }
@@ -74,37 +67,43 @@ pub(super) fn of(spec: &pb::ServiceSpec) -> impl Iterator<Item = (String, &pb::M
     mounts.map(|mount| (format!("{}/{}", mount.source, mount.subpath), mount))
 }
 
-/// `target` is where a container has the directory.
-fn sentences(volume: &str, target: &Path, report: pb::MergeReport) -> Vec<String> {
-    let listed = |files: Option<pb::FileList>| {
-        let pb::FileList { first, count } = files.filter(|it| it.count > 0)?;
-        let named = Vec::from_iter(first.iter().map(|path| format!("{:?}", target.join(path)))).join(", ");
-        Some(match count.saturating_sub(first.len() as u64) {
-            0 => named,
-            more => format!("{named} and {more} more"),
-        })
+/// Says which changes cannot arrive in the directory that a container has at `target`, and what the user can do.
+pub(super) fn conflicts(target: &Path, [edited, databases]: [&Option<pb::FileList>; 2]) -> Vec<String> {
+    let keep = |files: &Option<pb::FileList>| {
+        let paths = files.iter().flat_map(|it| &it.first).map(|path| format!("{:?}", target.join(path)));
+        format!("'x-shoal-keep: [{}]'", Vec::from_iter(paths).join(", "))
     };
-    let edited = listed(report.edited).map(|files| {
+    let edited = listed(target, edited).map(|files| {
         format!(
-            "warning: a task has written {files}, so your change has not arrived; remove the task's version with 'shoal compose \
-             exec' and run 'shoal up' again, or give the mount 'bind: {{x-shoal-send: all}}'"
+            "your change cannot arrive, because a task has written {files}. To run yours, and set the task's aside, give the mount \
+             'bind: {{x-shoal-send: tracked}}'. To run the task's, give the service {}",
+            keep(edited)
         )
     });
-    let databases = listed(report.databases).map(|files| {
-        format!("warning: the tasks have a database at {files}, so your change has not arrived; 'shoal compose cp' replaces it")
+    let databases = listed(target, databases).map(|files| {
+        format!(
+            "your change cannot arrive, because the tasks have a database at {files}. To keep theirs, give the service {}. If they \
+             only read it, also mount yours there with :ro",
+            keep(databases)
+        )
     });
-    let kept = listed(report.kept).map(|files| {
-        format!("the tasks keep {files}, which you no longer have, because that may be their data; if it is not, remove it with 'shoal compose exec'")
-    });
-    let set_aside = listed(report.set_aside)
-        .map(|files| format!("set aside what was at {files}; 'shoal volume versions {volume}' brings it back"));
-    [edited, databases, kept, set_aside].into_iter().flatten().collect()
+    [edited, databases].into_iter().flatten().collect()
 }
 
-/// For copies whose files the managers do not name. A host that cannot be asked says nothing.
-async fn warn_of_tasks(client: &Client, service: &str) {
-    let tasks = tasks(client, service, "").await.unwrap_or_default();
-    for warning in containers::file_warnings(client, &tasks).await {
-        out::note(format!("warning: {service}: {warning}"));
-    }
+fn notes(volume: &str, target: &Path, report: &pb::MergeReport) -> [Option<String>; 2] {
+    let kept = listed(target, &report.kept).map(|files| {
+        format!("the tasks keep {files}, which you no longer have, because that may be their data; if it is not, remove it with 'shoal compose exec'")
+    });
+    let set_aside = listed(target, &report.set_aside)
+        .map(|files| format!("set aside what was at {files}; 'shoal volume versions {volume}' brings it back"));
+    [kept, set_aside]
+}
+
+fn listed(target: &Path, files: &Option<pb::FileList>) -> Option<String> {
+    let pb::FileList { first, count } = files.as_ref().filter(|it| it.count > 0)?;
+    let named = Vec::from_iter(first.iter().map(|path| format!("{:?}", target.join(path)))).join(", ");
+    Some(match count.saturating_sub(first.len() as u64) {
+        0 => named,
+        more => format!("{named} and {more} more"),
+    })
 }

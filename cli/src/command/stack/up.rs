@@ -23,6 +23,7 @@ mod prepare;
 mod recreate;
 mod rollback;
 mod selection;
+mod trial;
 mod verify;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
@@ -71,7 +72,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         }
         tried => tried?,
     };
-    ship(&client, &mut request, &builds, &packed, a).await?;
+    ship(&client, &mut request, &builds, &packed, packed.iter().filter_map(|it| it.copy.clone()).collect(), a).await?;
     recreate::loaded_again(&client, &mut request, &present).await;
     let stack = request.name.clone();
     let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request, &present).await };
@@ -122,6 +123,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         out::note("no service has gone back, so the stack may run parts of two releases");
     }
     if let Some((_, why)) = failures.iter_mut().find(|(_, why)| why.is_of_service) {
+        packed.iter().flat_map(|it| &it.hints).for_each(|hint| why.failure.message += &format!("\n{hint}"));
         why.failure.message += "\nmend the cause, and run 'shoal up' again";
         if !is_refuted && accepted.services.iter().any(|(_, now)| present.iter().any(|was| was.id == now.id)) {
             why.failure.message += &format!(", or return to the last good release with 'shoal stack rollback {stack}'");
@@ -145,16 +147,18 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     Ok(ExitCode::SUCCESS)
 }
 
-/// Builds the images, sends them and the mounted files, and gives the request the images' digests.
+/// Builds the images, sends them and the mounted files, and gives the request the images' digests and the `copies`.
 async fn ship(
     client: &Client,
     request: &mut pb::DeployStackRequest,
     builds: &[Build],
     packed: &[Packed],
+    copies: Vec<trial::Copy>,
     a: &Up,
 ) -> Result<(), Failure> {
     let built = Build::run_all(builds, client, a).await?;
     send_mounts(client, packed, a.wait.quiet).await?;
+    request.copies = trial::run(client, copies).await?;
     // Images travel one after the other, because they may share layers.
     for (name, image) in builds.iter().zip(&built).flat_map(|(it, image)| it.names.iter().zip(iter::repeat(image))) {
         let target = Target { name: name.clone(), is_unnamed: false, stack: request.name.clone() };

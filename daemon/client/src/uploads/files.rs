@@ -1,7 +1,7 @@
 //! Packs a file or a directory of this machine for a sent mount.
 //!
-//! The digest depends only on names, contents, link targets and whether a file is executable. So a fresh checkout deploys
-//! nothing.
+//! The digest depends only on names, contents, link targets and whether a file is executable or private. So a fresh checkout
+//! deploys nothing.
 
 use sha2::{Digest as _, Sha256};
 use shoal_archive::{Content, Entry, Kind, Writer};
@@ -32,12 +32,20 @@ pub enum MountPoint {
     Directory,
 }
 
-/// Returns an image with one layer, and the digest that it has as an upload. `is_sent` chooses among the paths inside. This blocks.
-pub fn pack_files(
-    path: &Path,
-    points: &MountPoints,
-    is_sent: &dyn Fn(&Path) -> bool,
-) -> io::Result<(Digest, LocalImage)> {
+/// What becomes of one path.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Choice {
+    Unsent,
+    Public,
+    /// Only the container's user may read it, if it is a file.
+    Private,
+}
+
+/// It gets each path relative to what is packed, a directory before all in it.
+pub type Choose<'a> = &'a mut dyn FnMut(&Path, &Metadata) -> io::Result<Choice>;
+
+/// Returns an image with one layer, and the digest that it has as an upload. This blocks.
+pub fn pack_files(path: &Path, points: &MountPoints, choose: Choose<'_>) -> io::Result<(Digest, LocalImage)> {
     let dir = tempfile::tempdir()?;
     let (layer, stand_ins) = (dir.path().join("layer"), dir.path().join("points"));
     for (below, point) in points {
@@ -51,7 +59,7 @@ pub fn pack_files(
             File::create(stand_in)?;
         }
     }
-    write(path, &stand_ins, is_sent, BufWriter::new(File::create(&layer)?))?;
+    write(path, &stand_ins, choose, BufWriter::new(File::create(&layer)?))?;
     let mut sha256 = Sha256::new();
     io::copy(&mut File::open(&layer)?, &mut sha256)?;
     let config = format!(r#"{{"rootfs":{{"type":"layers","diff_ids":["{}"]}}}}"#, Digest(sha256.finalize().into()));
@@ -59,25 +67,33 @@ pub fn pack_files(
 }
 
 /// Whatever `stand_ins` has and `root` lacks is added.
-fn write(root: &Path, stand_ins: &Path, is_sent: &dyn Fn(&Path) -> bool, to: impl io::Write) -> io::Result<()> {
+fn write(root: &Path, stand_ins: &Path, choose: Choose<'_>, to: impl io::Write) -> io::Result<()> {
     // Only the root may be reached through a link, as with a bind mount.
-    let mut waiting = vec![(root.to_owned(), PathBuf::from(SENT_ENTRY), fs::metadata(root)?)];
+    let about = fs::metadata(root)?;
+    let mut waiting = vec![(root.to_owned(), PathBuf::from(SENT_ENTRY), choose(Path::new(""), &about)?, about)];
     let (mut archive, mut files, mut bytes) = (Writer::new(to), 0, 0);
-    while let Some((path, name, about)) = waiting.pop() {
+    while let Some((path, name, choice, about)) = waiting.pop() {
         (files, bytes) = (files + 1, bytes + if about.is_file() { about.len() } else { 0 });
         if files > MAX_FILES || bytes > MAX_BYTES {
             let limit = format!("it has more than the limit of {} MiB or {MAX_FILES} files", MAX_BYTES >> 20);
             return Err(io::Error::new(io::ErrorKind::FileTooLarge, format!("{limit}: put them into the image")));
         }
         let mut add = || {
-            let entry = entry(&path, name.clone(), &about)?;
+            let entry = entry(&path, name.clone(), &about, choice)?;
             if about.is_dir() {
-                let more = fs::read_dir(stand_ins.join(name.iter().skip(1).collect::<PathBuf>())).into_iter().flatten();
-                let sent = fs::read_dir(&path)?.filter(|it| it.iter().all(|it| is_sent(&it.path())));
-                let inside = more.chain(sent).map(|it| it.map(|it| (it.file_name(), it)));
-                for (own, it) in inside.collect::<Result<BTreeMap<_, _>, _>>()?.into_iter().rev() {
-                    waiting.push((it.path(), name.join(own), it.metadata()?));
+                let (below, mut inside) = (PathBuf::from_iter(name.iter().skip(1)), BTreeMap::new());
+                for it in fs::read_dir(stand_ins.join(&below)).into_iter().flatten() {
+                    let it = it?;
+                    inside.insert(it.file_name(), (it.path(), Choice::Public, it.metadata()?));
                 }
+                for it in fs::read_dir(&path)?.filter(|_| !path.starts_with(stand_ins)) {
+                    let it = it?;
+                    let about = it.metadata()?;
+                    let choice = choose(&below.join(it.file_name()), &about)?;
+                    inside.extend((choice != Choice::Unsent).then(|| (it.file_name(), (it.path(), choice, about))));
+                }
+                let inside = inside.into_iter().rev();
+                waiting.extend(inside.map(|(own, (path, choice, about))| (path, name.join(own), choice, about)));
             }
             if about.is_file() { archive.append_file(&entry, &File::open(&path)?) } else { archive.append(&entry) }
         };
@@ -86,7 +102,7 @@ fn write(root: &Path, stand_ins: &Path, is_sent: &dyn Fn(&Path) -> bool, to: imp
     archive.finish()
 }
 
-fn entry(path: &Path, name: PathBuf, about: &Metadata) -> io::Result<Entry> {
+fn entry(path: &Path, name: PathBuf, about: &Metadata, choice: Choice) -> io::Result<Entry> {
     if name.file_name().is_some_and(|name| name.as_bytes().starts_with(WHITEOUT)) {
         return Err(io::Error::other("a name that begins with .wh. cannot be sent"));
     }
@@ -96,7 +112,8 @@ fn entry(path: &Path, name: PathBuf, about: &Metadata) -> io::Result<Entry> {
         kind if kind.is_symlink() => (Kind::Symlink(fs::read_link(path)?), true),
         _ => return Err(io::Error::other("a socket, a FIFO or a device cannot be sent")),
     };
-    let mode = if is_executable { 0o555 } else { 0o444 };
+    let readers = if about.is_file() && choice == Choice::Private { 0o700 } else { 0o777 };
+    let mode = readers & if is_executable { 0o555 } else { 0o444 };
     Ok(Entry { path: name, kind, owner: (0, 0), mode, modified: Default::default(), extended: Default::default() })
 }
 
@@ -112,7 +129,8 @@ mod tests {
             fs::write(dir.path().join(name), content)?;
             fs::set_permissions(dir.path().join(name), Permissions::from_mode(*mode))?;
         }
-        pack_files(dir.path(), &[("b".into(), MountPoint::File)].into(), &|_| true).map(|(digest, _)| digest)
+        pack_files(dir.path(), &[("b".into(), MountPoint::File)].into(), &mut |_, _| Ok(Choice::Public))
+            .map(|(digest, _)| digest)
     }
 
     #[test]

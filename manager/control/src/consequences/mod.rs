@@ -2,6 +2,7 @@
 //! on which command has made the change.
 
 mod addresses;
+mod copies;
 mod data;
 pub(crate) mod images;
 mod intent;
@@ -52,6 +53,7 @@ impl Consequences {
         for row in before.services.diff(&after.services) {
             let [old, Some(new)] = sides(&row) else { continue };
             split::check(old, new, after, &mut found);
+            found.refusals.extend(copies::of_one_off(new, [before, after]).filter(|_| old.is_none()));
             addresses::check(old, new, [before, after], &mut found);
             found.warnings.extend(networks::of_ports(old.map(|it| &it.spec), &new.spec, after));
             found.warnings.extend(mesh::in_clear(old.map(|it| &it.spec), &new.spec, after));

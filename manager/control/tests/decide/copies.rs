@@ -112,6 +112,7 @@ fn the_files_of_a_one_off_command_last_until_the_next_deploy() {
 fn what_git_says_changes_no_service_and_no_rollback() {
     let mut lab = Lab::new(1);
     let sent = |upload: &str, status| Sent {
+        rules: None,
         upload: upload.to_owned(),
         statuses: Statuses::new([(String::new(), status)].into()).ok(),
         overwrites: false,

@@ -31,7 +31,7 @@ impl CopiedFiles {
 
     fn assigned(&self) -> CopyAssignment {
         let sent = match self.of_one_off.clone() {
-            Some(upload) => Sent { upload, statuses: None, overwrites: self.released.overwrites },
+            Some(upload) => Sent { upload, statuses: None, overwrites: self.released.overwrites, rules: None },
             None => self.released.clone(),
         };
         CopyAssignment {

@@ -12,10 +12,10 @@ use std::{
 };
 
 use super::{
-    databases::Databases,
+    databases,
     record::{Name, Record},
     rule::Origin,
-    tree::{ASIDE, Content, Tree},
+    tree::{ASIDE, Tree},
 };
 
 /// Of the versions that were sent to a path, the first stays, and this many of the last. Those of tasks all stay.
@@ -54,8 +54,8 @@ impl<'a> Aside<'a> {
         Self { tree, batch: None }
     }
 
-    /// Keeps the file or link at this path, and returns the number of that version. The caller then replaces or removes it.
-    pub(super) fn keep(&mut self, path: &Path, origin: Origin) -> io::Result<u64> {
+    /// Keeps the file or link at this path. The caller then replaces or removes it.
+    pub(super) fn keep(&mut self, path: &Path, origin: Origin) -> io::Result<()> {
         let (number, seconds) = match self.batch {
             Some(batch) => batch,
             None => {
@@ -65,20 +65,7 @@ impl<'a> Aside<'a> {
             }
         };
         let origin = if origin == Origin::Task { "task" } else { "sent" };
-        self.tree.link(path, &Path::new(ASIDE).join(format!("{number}-{seconds}-{origin}")).join(path))?;
-        Ok(number)
-    }
-
-    /// Exchanges the sent file at this path for its version with this number. Returns false if that is gone, or has another content.
-    pub(super) fn exchange(&mut self, path: &Path, content: &Content, number: u64) -> io::Result<bool> {
-        for name in self.tree.names_in(Path::new(ASIDE))? {
-            let at = Path::new(ASIDE).join(&name).join(path);
-            if name.to_str().and_then(parse).is_some_and(|it| it.0 == number) && self.tree.has(&at, content)? {
-                self.keep(path, Origin::User)?;
-                return Ok(self.tree.rename(&at, path)? && delete(self.tree, &at).map(|()| true)?);
-            }
-        }
-        Ok(false)
+        self.tree.link(path, &Path::new(ASIDE).join(format!("{number}-{seconds}-{origin}")).join(path))
     }
 
     pub(super) fn thin_out(&self) -> io::Result<()> {
@@ -141,7 +128,7 @@ fn parse(name: &str) -> Option<(u64, u64, bool)> {
 fn restore(aside: &mut Aside<'_>, record: &Record, version: &AsideVersion) -> io::Result<()> {
     let (tree, path) = (aside.tree, Path::new(SENT_ENTRY).join(&version.path));
     let refused = |why: &str| Err(io::Error::other(format!("{:?} cannot be restored: {why}", version.path)));
-    if Databases::of(tree).have(&path, true)? {
+    if databases::finder(tree)(&path)?.is_some() {
         return refused("a database is there now");
     }
     if tree.is_file_or_link(&path)? {

@@ -8,7 +8,8 @@ use shoal_common::{
 use std::{io, path::Path};
 
 use super::{
-    record::{Directory, Record},
+    record::Record,
+    rule::OnConflict,
     tree::{Tree, Upload},
     update,
 };
@@ -28,7 +29,7 @@ pub(super) fn merge(
     // A restart of a service that is behind must not take the others' files back.
     let is_behind = !before.upload.is_empty()
         && sent.service.as_ref().is_some_and(|service| before.services.get(service) == Some(&sent.upload));
-    let is_due = if before.upload == sent.upload { !before.conflicts.is_empty() } else { !is_behind };
+    let is_due = before.upload != sent.upload && !is_behind;
     let services = &mut record.directories.entry(subpath.to_owned()).or_default().services;
     // The files of a one-off are no release, so the next start of any service brings its own back.
     if is_due && (sent.service.is_none() || services.len() >= SERVICES_MAX) {
@@ -36,7 +37,7 @@ pub(super) fn merge(
     }
     services.extend(sent.service.clone().map(|service| (service, sent.upload.clone())));
     if is_due {
-        let files = Sent { upload: sent.upload.clone(), statuses: None, overwrites: false };
+        let files = Sent { upload: sent.upload.clone(), statuses: None, overwrites: false, rules: None };
         let merge = Merge {
             subpath: subpath.to_owned(),
             sent: files,
@@ -44,19 +45,10 @@ pub(super) fn merge(
             is_rollback: false,
             spared: Vec::new(),
         };
-        update::run(tree, record, &merge, &Upload::list(&sent.path)?, instance)
+        update::run(tree, record, &merge, &Upload::list(&sent.path)?, instance, OnConflict::Skip)
     } else if *services != before.services {
         tree.write_record(record)
     } else {
         Ok(())
     }
-}
-
-pub(super) fn warning(directory: &Directory, sent: &SentFiles, target: &Path) -> Option<String> {
-    (sent.merge.is_none() && directory.upload != sent.upload).then(|| {
-        format!(
-            "{} has the files that another service or a one-off command has brought; a restart of the project brings yours",
-            target.display()
-        )
-    })
 }

@@ -11,7 +11,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Due, rule::Mark, tree::Content};
+use super::{
+    rule::{Mark, OnConflict},
+    tree::{Content, Owner},
+};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -21,13 +24,24 @@ pub(super) struct Record {
     /// By the names in `files`. Release 0.3 has left none.
     #[serde(default)]
     pub(super) marks: BTreeMap<Name, Mark>,
-    /// The files that had stayed without an upload until one replaced them, each with the number of its version. No earlier upload
-    /// has them, so a rollback takes them from there.
+    /// The user of the last container that could write here, who owns the private files.
     #[serde(default)]
-    pub(super) replaced: BTreeMap<Name, (Content, u64)>,
+    pub(super) reader: Option<Owner>,
     /// What a merge that is under way, or was interrupted, may have made of these paths. `None` is a removal.
     #[serde(default)]
     pub(super) pending: BTreeMap<Name, Option<(Content, Mark)>>,
+}
+
+impl Record {
+    pub(super) fn on_conflict(&self, merge: &Merge, instance: Option<VolumeInstanceId>) -> OnConflict {
+        let last = self.directories.get(&merge.subpath);
+        let is_restored = last.is_some_and(|it| it.instance.is_some() && it.instance != instance);
+        match merge.is_rollback || is_restored {
+            _ if self.files.is_empty() || last.is_some_and(|it| it.upload == merge.sent.upload) => OnConflict::Skip,
+            true => OnConflict::Replace,
+            false => OnConflict::Fail,
+        }
+    }
 }
 
 /// The small part of a [`Record`].
@@ -43,7 +57,7 @@ pub(super) struct Directory {
     pub(super) upload: String,
     /// Only for [`super::legacy`]: the upload that each service has merged.
     pub(super) services: BTreeMap<String, String>,
-    /// The paths whose changes are withheld.
+    /// The paths whose changes the last merge has left out, because it could not fail.
     pub(super) conflicts: BTreeSet<Name>,
     /// Whether the files have gone to the user who owns the directory.
     pub(super) is_handed_over: bool,
@@ -59,12 +73,9 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    pub(super) fn due(&self, merge: &Merge, instance: Option<VolumeInstanceId>) -> Due {
-        match (self.digest == Some(digest(merge)) && self.instance == instance, self.conflicts.is_empty()) {
-            (false, _) => Due::Yes,
-            (true, false) => Due::Retry,
-            (true, true) => Due::No,
-        }
+    /// With `wholly`, a merge that has left a change out does not count.
+    pub(super) fn has_had(&self, merge: &Merge, instance: Option<VolumeInstanceId>, wholly: bool) -> bool {
+        self.digest == Some(digest(merge)) && self.instance == instance && (!wholly || self.conflicts.is_empty())
     }
 }
 

@@ -4,7 +4,7 @@
 //! whatever is displaced equals a commit, or is set aside.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::copy::FileStatus;
+use shoal_common::copy::{FileStatus, Sent};
 
 /// What is known of the version that was last sent to a path.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,15 +12,18 @@ pub(super) struct Mark {
     /// `None`: the client has not said.
     #[serde(rename = "s", default, skip_serializing_if = "Option::is_none")]
     pub(super) status: Option<FileStatus>,
-    /// A task had the file before it was first sent, and Git has not tracked it since.
-    #[serde(rename = "t", default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_of_task: bool,
+    /// The client would have left it out if Git ignored it. That of release 0.4 calls each file untracked if Git fails.
+    #[serde(rename = "u", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_unignored: bool,
     /// A task had written this version before it was sent, as with a hotfix that the user has fetched.
     #[serde(rename = "w", default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_written_by_task: bool,
     /// The uploads no longer have it, and it stays.
     #[serde(rename = "k", default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_kept: bool,
+    /// Only the container's user may read it.
+    #[serde(rename = "p", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_private: bool,
 }
 
 impl Mark {
@@ -34,12 +37,18 @@ impl Mark {
             (Some(Committed), None) if is_changed => Some(Modified),
             (before, now) => now.or(before),
         };
-        let is_of_task = self.is_of_task && !status.is_some_and(FileStatus::is_tracked);
-        Self { status, is_of_task, is_kept: false, ..self }
+        Self { status, is_kept: false, ..self }
     }
 
-    fn is_tracked(self) -> bool {
-        self.status.is_some_and(FileStatus::is_tracked)
+    /// Whether the file goes if these files lack it. Otherwise it may be data, or a setting of the cluster.
+    pub(super) fn is_removed_by(self, sent: &Sent) -> bool {
+        match self.status {
+            Some(FileStatus::Committed | FileStatus::Modified) => true,
+            None => sent.statuses.is_none(),
+            Some(_) if sent.overwrites => true,
+            Some(FileStatus::Untracked) => !self.is_written_by_task && (self.is_unignored || sent.rules.is_none()),
+            Some(FileStatus::Ignored | FileStatus::Omitted) => false,
+        }
     }
 }
 
@@ -63,12 +72,10 @@ pub(super) struct Case {
     pub(super) mark: Mark,
     /// The path belongs to a database in the volume.
     pub(super) is_database: bool,
-    /// `x-shoal-send: all`.
-    pub(super) overwrites: bool,
-    /// This is the first merge since a restore.
-    pub(super) is_restored: bool,
-    /// The client is one that says nothing of Git, and expects each file that it has removed to go.
-    pub(super) is_of_earlier_client: bool,
+    /// Git ignores the file, so it is no part of the release. Below feature level 9, clients send such files.
+    pub(super) is_ignored: bool,
+    /// The user's change replaces a task's edit.
+    pub(super) wins: bool,
 }
 
 /// Who has written a version that is set aside.
@@ -84,37 +91,35 @@ pub(super) enum Step {
     Nothing,
     /// The user's change is carried out. Before that, what is there may be set aside.
     Apply(Option<Origin>),
-    /// The file stays although the user has removed it. The next report names it.
+    /// What the volume has is no part of a release, and stays.
     Keep,
-    /// The change is tried again by each merge, and the user is warned each time.
-    Withhold,
+    /// The change cannot arrive.
+    Conflict,
 }
 
-pub(super) fn decide(case: Case) -> Step {
-    let Case { is_removed, present, mark, is_database, overwrites, is_restored, is_of_earlier_client } = case;
-    let apply = Step::Apply(match mark.is_written_by_task {
-        true => Some(Origin::Task),
-        false => (mark.status != Some(FileStatus::Committed)).then_some(Origin::User),
-    });
-    if !is_removed {
-        return match present {
-            Present::Wanted => Step::Nothing,
-            _ if is_database => Step::Withhold,
-            Present::Nothing => Step::Apply(None),
-            Present::Sent => apply,
-            Present::Other if overwrites => Step::Apply(Some(Origin::Task)),
-            Present::Other => Step::Withhold,
-        };
-    }
-    let is_data = mark.status == Some(FileStatus::Ignored) || mark.is_of_task;
+pub(super) fn decide(Case { is_removed, present, mark, is_database, is_ignored, wins }: Case) -> Step {
+    let may_be_data = if is_removed { !mark.status.is_some_and(FileStatus::is_tracked) } else { is_ignored };
     match present {
-        Present::Nothing | Present::Wanted => Step::Nothing,
-        _ if is_database => Step::Keep,
-        Present::Other if mark.is_tracked() => Step::Withhold,
-        Present::Other => Step::Keep,
-        Present::Sent if mark.status.is_none() && !is_of_earlier_client => Step::Keep,
-        Present::Sent if is_restored && !mark.is_tracked() => Step::Keep,
-        Present::Sent if is_data && !overwrites => Step::Keep,
-        Present::Sent => apply,
+        Present::Wanted => Step::Nothing,
+        Present::Nothing if is_removed => Step::Nothing,
+        _ if is_database && (is_removed || is_ignored) => Step::Keep,
+        _ if is_database => Step::Conflict,
+        Present::Nothing => Step::Apply(None),
+        Present::Sent if mark.is_written_by_task => Step::Apply(Some(Origin::Task)),
+        Present::Sent => Step::Apply((mark.status != Some(FileStatus::Committed)).then_some(Origin::User)),
+        Present::Other if may_be_data => Step::Keep,
+        Present::Other if wins => Step::Apply(Some(Origin::Task)),
+        Present::Other => Step::Conflict,
     }
+}
+
+/// What a merge does if a task's edit is in the way of a change. No mode replaces a database.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnConflict {
+    /// It fails, and changes nothing.
+    Fail,
+    /// It sets the edit aside. Nothing may block a rollback or a restore.
+    Replace,
+    /// It leaves that change out, and makes the others. The upload has been merged before, or nothing is known of the volume.
+    Skip,
 }

@@ -11,9 +11,10 @@ use rustix::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use sha2::{Digest as _, Sha256};
+use shoal_common::database::{self, Kind};
 use shoal_image::Space;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     ffi::{OsStr, OsString},
     fs::{self, File},
     io::{self, Read, Write as _},
@@ -34,6 +35,17 @@ const STAGING: &str = "sent.new";
 /// That is room for the 100,000 files of an upload with long paths, also while they are announced.
 const RECORD_MAX_BYTES: u64 = 512 << 20;
 const EXECUTABLE: u32 = 0o111;
+
+/// A uid and a gid.
+pub(super) type Owner = (u32, u32);
+
+/// Who may read a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Readers {
+    All,
+    /// `None`: its present owner.
+    Only(Option<Owner>),
+}
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Content {
@@ -59,11 +71,13 @@ fn sha256(mut from: impl Read) -> io::Result<String> {
 pub(super) struct Upload {
     pub(super) path: PathBuf,
     pub(super) files: BTreeMap<PathBuf, Content>,
+    /// The files that others may not read.
+    pub(super) private: BTreeSet<PathBuf>,
 }
 
 impl Upload {
     pub(super) fn list(upload: &Path) -> io::Result<Self> {
-        let (mut files, mut waiting) = (BTreeMap::new(), vec![PathBuf::new()]);
+        let (mut files, mut private, mut waiting) = (BTreeMap::new(), BTreeSet::new(), vec![PathBuf::new()]);
         while let Some(directory) = waiting.pop() {
             for entry in fs::read_dir(upload.join(&directory))? {
                 let entry = entry?;
@@ -74,6 +88,7 @@ impl Upload {
                 } else if about.is_symlink() {
                     Content::Link { sha256: sha256(fs::read_link(entry.path())?.as_os_str().as_bytes())? }
                 } else if about.is_file() {
+                    private.extend(crate::spec::private::is_private(&about).then(|| path.clone()));
                     let is_executable = about.permissions().mode() & EXECUTABLE != 0;
                     Content::File { bytes: about.len(), sha256: sha256(File::open(entry.path())?)?, is_executable }
                 } else {
@@ -82,7 +97,7 @@ impl Upload {
                 files.insert(path, content);
             }
         }
-        Ok(Self { path: upload.to_owned(), files })
+        Ok(Self { path: upload.to_owned(), files, private })
     }
 }
 
@@ -117,8 +132,24 @@ impl Found {
     }
 
     fn give_to_owner_of(&self, other: &Self) -> io::Result<()> {
-        let (uid, gid) = (Uid::from_raw(other.about.st_uid), Gid::from_raw(other.about.st_gid));
+        self.give_to((other.about.st_uid, other.about.st_gid))
+    }
+
+    fn give_to(&self, (uid, gid): Owner) -> io::Result<()> {
+        let (uid, gid) = (Uid::from_raw(uid), Gid::from_raw(gid));
         Ok(chownat(&self.fd, "", Some(uid), Some(gid), AtFlags::EMPTY_PATH | AtFlags::SYMLINK_NOFOLLOW)?)
+    }
+
+    /// For a regular file that has, or should have, this mode otherwise.
+    fn set_mode(&self, mode: u32, readers: Option<Readers>) -> io::Result<()> {
+        let own = mode & 0o500;
+        let mode = match readers {
+            None => mode,
+            Some(Readers::All) => mode | own >> 3 | own >> 6,
+            Some(Readers::Only(_)) => mode & 0o700,
+        };
+        fchmod(self.open()?, Mode::from_raw_mode(mode))?;
+        if let Some(Readers::Only(Some(owner))) = readers { self.give_to(owner) } else { Ok(()) }
     }
 }
 
@@ -192,12 +223,40 @@ impl Tree {
         Ok(self.find(path)?.is_some_and(|it| it.is(FileType::RegularFile) || it.is(FileType::Symlink)))
     }
 
-    pub(super) fn begins_with(&self, path: &Path, header: &[u8]) -> io::Result<bool> {
-        let mut first = Vec::new();
-        if let Some(found) = self.find(path)?.filter(|it| it.is(FileType::RegularFile)) {
-            found.open()?.take(header.len() as u64).read_to_end(&mut first)?;
+    pub(super) fn is_directory(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.directory(path)?.is_some())
+    }
+
+    pub(super) fn database_at(&self, path: &Path) -> io::Result<Option<Kind>> {
+        let Some(found) = self.find(path)? else { return Ok(None) };
+        let bytes = if found.is(FileType::RegularFile) { found.about.st_size.unsigned_abs() } else { 0 };
+        database::of(path, bytes, || found.open())
+    }
+
+    /// Does nothing unless a regular file is there.
+    pub(super) fn set_readers(&self, path: &Path, readers: Readers) -> io::Result<()> {
+        let file = self.find(path)?.filter(|it| it.is(FileType::RegularFile));
+        file.map_or(Ok(()), |it| it.set_mode(it.about.st_mode & 0o777, Some(readers)))
+    }
+
+    /// All below a directory that is no directory itself.
+    pub(super) fn files_in(&self, directory: &Path) -> io::Result<Vec<PathBuf>> {
+        let mut files = Vec::new();
+        let _ = self.walk(directory, &mut |path, _| {
+            files.push(path.to_owned());
+            Ok(ControlFlow::Continue(()))
+        })?;
+        Ok(files)
+    }
+
+    /// Removes a directory that has nothing but further directories, as far as it does.
+    pub(super) fn remove_directories(&self, top: &Path) -> io::Result<()> {
+        let (mut all, mut next) = (vec![top.to_owned()], 0);
+        while let Some(directory) = all.get(next).cloned() {
+            all.extend(self.names_in(&directory)?.into_iter().map(|name| directory.join(name)));
+            next += 1;
         }
-        Ok(first == header)
+        all.iter().rev().try_for_each(|it| self.remove_directory(it).map(drop))
     }
 
     /// Nothing, if there is no such directory.
@@ -287,12 +346,14 @@ impl Tree {
     }
 
     /// Creates a directory, or moves what was staged under this number into place. What it replaces passes on its owner and its
-    /// mode, and otherwise the directory's owner gets it. Returns false if a container has put something else into the way.
+    /// mode, and otherwise the directory's owner gets it. `readers` overrides both. Returns false if a container has put something else
+    /// into the way.
     pub(super) fn put(
         &self,
         path: &Path,
         content: &Content,
         was: Option<&Content>,
+        readers: Option<Readers>,
         (staging, number): (&OwnedFd, usize),
     ) -> io::Result<bool> {
         if *content == Content::Directory {
@@ -306,6 +367,9 @@ impl Tree {
             return Ok(false);
         };
         let old = self.find(path)?;
+        if old.as_ref().is_some_and(|it| it.is(FileType::Directory)) {
+            return Ok(false);
+        }
         new.give_to_owner_of(old.as_ref().unwrap_or(&parent))?;
         if new.is(FileType::RegularFile) {
             let mode =
@@ -315,7 +379,7 @@ impl Tree {
                 (false, true) => mode & !EXECUTABLE,
                 (false, false) => mode,
             };
-            fchmod(new.open()?, Mode::from_raw_mode(mode))?;
+            new.set_mode(mode, readers)?;
         }
         renameat(staging, &staged, &parent.fd, name)?;
         Ok(true)

@@ -1,6 +1,6 @@
 //! Looks at a path of this machine that a project mounts.
 
-use shoal_common::database::{has_known_name, has_sqlite_name};
+use shoal_common::database::{self, Kind, has_known_name, has_sqlite_name};
 use std::{
     fs, io,
     path::{Path, PathBuf},
@@ -38,11 +38,24 @@ pub(super) struct Contents {
     pub(super) tracked: Option<PathBuf>,
     /// A file that Git does not ignore. Without a repository, that is any.
     pub(super) unignored: Option<PathBuf>,
-    /// Those of its databases that lie near the top.
-    pub(super) databases: Vec<PathBuf>,
-    /// Whether it has the sources of a program.
-    pub(super) has_sources: bool,
     pub(super) git: Option<Listing>,
+    /// Why Git has not answered, although the path lies in a repository. Only some mounts need its answer.
+    pub(super) git_error: Option<String>,
+}
+
+impl Contents {
+    /// A file that its user would expect the tasks to get. `directory` is the path itself.
+    pub(super) fn code(&self, directory: &Path, is_exempt: &dyn Fn(&Path) -> bool) -> Option<PathBuf> {
+        // What looks like the data of a run on this machine is no change that the user waits for.
+        let counts = |is_tracked: bool| is_tracked || self.found != Found::Data;
+        let first = self.tracked.clone().or(self.unignored.clone().filter(|_| counts(false)))?;
+        if !is_exempt(&first) {
+            return Some(first);
+        }
+        let Some(git) = &self.git else { return first_file(directory, Path::new(""), is_exempt).ok()? };
+        let mut files = git.files().filter(|(it, is_tracked)| counts(*is_tracked) && !is_placeholder(it));
+        files.find(|(it, _)| !is_exempt(it)).map(|(it, _)| it.to_owned())
+    }
 }
 
 pub(super) fn find(path: &Path) -> io::Result<Contents> {
@@ -51,11 +64,11 @@ pub(super) fn find(path: &Path) -> io::Result<Contents> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return plain(Found::Nothing),
         Err(error) => return Err(error),
         Ok(about) if !about.is_dir() => return plain(Found::File),
-        Ok(_) => first_file(path)?,
+        Ok(_) => first_file(path, Path::new(""), &|_| false)?,
     };
-    let relative = |it: PathBuf| it.strip_prefix(path).unwrap_or(&it).to_owned();
-    let Some(first) = first.map(relative) else { return plain(Found::EmptyDirectory) };
-    let (git, databases) = (Listing::of(path), Vec::from_iter(databases(path, DATA_DEPTH).into_iter().map(relative)));
+    let Some(first) = first else { return plain(Found::EmptyDirectory) };
+    let (git, git_error) = Listing::of(path).map_or_else(|error| (None, Some(error.to_string())), |git| (git, None));
+    let databases = databases(path, DATA_DEPTH);
     let listed = |is_wanted: fn(bool) -> bool| {
         let mut files = git.iter().flat_map(Listing::files);
         files.find(|(it, is_tracked)| is_wanted(*is_tracked) && !is_placeholder(it)).map(|(it, _)| it.to_owned())
@@ -63,10 +76,11 @@ pub(super) fn find(path: &Path) -> io::Result<Contents> {
     let (tracked, unignored) =
         (listed(|is_tracked| is_tracked), if git.is_some() { listed(|_| true) } else { Some(first.clone()) });
     let has_sources = SOURCE_NAMES.iter().any(|name| path.join(name).is_file());
-    let database = databases.iter().find(|it| !(has_sources && has_sqlite_name(it))).cloned();
+    let database = databases.iter().find(|it| !(has_sources && has_sqlite_name(it)));
+    let database = database.and_then(|it| Some(it.strip_prefix(path).ok()?.to_owned()));
     let evidence = database.or(unignored.is_none().then_some(first));
     let found = if evidence.is_some() { Found::Data } else { Found::Directory };
-    Ok(Contents { found, evidence, tracked, unignored, databases, has_sources, git })
+    Ok(Contents { found, evidence, tracked, unignored, git, git_error })
 }
 
 /// Git keeps no empty directory, so projects put a placeholder there.
@@ -74,22 +88,30 @@ fn is_placeholder(path: &Path) -> bool {
     PLACEHOLDERS.iter().any(|it| path.ends_with(it))
 }
 
-/// A directory that cannot be read counts as a file.
-fn first_file(directory: &Path) -> io::Result<Option<PathBuf>> {
-    Ok(fs::read_dir(directory)?.find_map(|entry| {
-        let Ok(entry) = entry else { return Some(directory.to_owned()) };
+/// The first file in the directory `below` of `top`, relative to `top`. A directory that cannot be read counts as a file.
+pub(super) fn first_file(top: &Path, below: &Path, is_exempt: &dyn Fn(&Path) -> bool) -> io::Result<Option<PathBuf>> {
+    Ok(fs::read_dir(top.join(below))?.find_map(|entry| {
+        let Ok(entry) = entry else { return Some(below.to_owned()) };
+        let path = Some(below.join(entry.file_name())).filter(|it| !is_exempt(it))?;
         match entry.file_type().is_ok_and(|it| it.is_dir()) {
-            true => first_file(&entry.path()).unwrap_or_else(|_| Some(entry.path())),
-            false => Some(entry.path()).filter(|it| !is_placeholder(it)),
+            true => first_file(top, &path, is_exempt).unwrap_or(Some(path)),
+            false => Some(path).filter(|it| !is_placeholder(it)),
         }
     }))
+}
+
+/// `None` also if nothing is there, or if it cannot be read.
+pub(super) fn database_at(path: &Path) -> Option<Kind> {
+    let about = fs::symlink_metadata(path).ok()?;
+    database::of(path, if about.is_file() { about.len() } else { 0 }, || fs::File::open(path)).ok()?
 }
 
 fn databases(directory: &Path, depth: usize) -> Vec<PathBuf> {
     let mut all = Vec::new();
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
-        if has_known_name(&path) {
+        // The files of a program that runs as another user may be closed to this one.
+        if has_known_name(&path) && (database_at(&path).is_some() || path.is_dir() || fs::File::open(&path).is_err()) {
             all.push(path);
         } else if depth > 1 && entry.file_type().is_ok_and(|it| it.is_dir()) {
             all.extend(databases(&path, depth - 1));
@@ -111,7 +133,8 @@ mod tests {
         for (file, text) in [
             ("scripts/init.sh", ""),
             ("pg/17/docker/PG_VERSION", ""),
-            ("app/db.sqlite3", ""),
+            ("app/db.sqlite3", "SQLite format 3\0"),
+            ("scripts/example.db", "@ IN SOA"),
             ("uploads/.gitignore", "*.jpg"),
             ("uploads/cat.jpg", ""),
             ("new/.gitkeep", ""),

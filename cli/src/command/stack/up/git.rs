@@ -4,41 +4,63 @@ use shoal_common::copy::FileStatus;
 use std::{
     collections::{BTreeMap, BTreeSet},
     ffi::OsStr,
+    io::{self, Seek as _, Write as _},
     os::unix::ffi::OsStrExt as _,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    process::{Command, Output, Stdio},
 };
 
 const SUBMODULE_MODE: &[u8] = b"160000";
+/// A hook has these for its own repository, which need not be that of the directory.
+const OF_OTHER_REPOSITORY: [&str; 8] = [
+    "GIT_DIR",
+    "GIT_WORK_TREE",
+    "GIT_INDEX_FILE",
+    "GIT_COMMON_DIR",
+    "GIT_OBJECT_DIRECTORY",
+    "GIT_ALTERNATE_OBJECT_DIRECTORIES",
+    "GIT_QUARANTINE_PATH",
+    "GIT_CEILING_DIRECTORIES",
+];
 
-/// The files that Git does not ignore. All paths are relative to the directory.
+/// What one repository says about a directory. All paths are relative to that.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Listing {
-    /// A file, or a directory that stands for all inside it.
+    /// The files that Git does not ignore. Another repository counts as one file.
     statuses: BTreeMap<PathBuf, FileStatus>,
-    submodules: BTreeSet<PathBuf>,
+    /// The ignored files, and the directories that have no others.
+    ignored: BTreeSet<PathBuf>,
 }
 
 impl Listing {
-    /// `None` outside of a repository, and without Git.
-    pub(super) fn of(directory: &Path) -> Option<Self> {
+    /// `None` outside of a repository.
+    pub(super) fn of(directory: &Path) -> io::Result<Option<Self>> {
+        if !is_in_repository(directory)? {
+            return Ok(None);
+        }
         let said = git(directory, &["ls-files", "-z", "-v", "--stage", "--cached", "--others", "--exclude-standard"])?;
         let mut listing = Self::default();
         for (tag, rest) in said.split(|byte| *byte == 0).filter_map(|line| Some((line.first()?, line.get(2..)?))) {
-            let name = if *tag == b'?' { rest } else { rest.splitn(2, |byte| *byte == b'\t').nth(1)? };
-            let path = PathBuf::from(OsStr::from_bytes(name));
+            let name = if *tag == b'?' { Some(rest) } else { rest.splitn(2, |byte| *byte == b'\t').nth(1) };
+            let path = PathBuf::from(OsStr::from_bytes(name.unwrap_or_default()));
+            let is_empty = || std::fs::read_dir(directory.join(&path)).map_or(true, |mut all| all.next().is_none());
             let status = match tag {
                 b'?' => FileStatus::Untracked,
+                _ if rest.starts_with(SUBMODULE_MODE) && is_empty() => FileStatus::Omitted,
                 // A sparse checkout lacks the file.
                 b'S' | b's' if directory.join(&path).symlink_metadata().is_err() => FileStatus::Omitted,
                 b'H' => FileStatus::Committed,
                 // Git does not notice the edits of any other.
                 _ => FileStatus::Modified,
             };
-            listing.submodules.extend((*tag != b'?' && rest.starts_with(SUBMODULE_MODE)).then(|| path.clone()));
             listing.statuses.insert(path, status);
         }
-        Some(listing)
+        // Git fails to list the files of a directory that lies inside an ignored one.
+        listing.ignored = match listing.statuses.is_empty() {
+            true => [PathBuf::new()].into(),
+            false => paths(&git(directory, &["ls-files", "-z", "-o", "-i", "--exclude-standard", "--directory"])?),
+        };
+        Ok(Some(listing))
     }
 
     /// Each with whether Git tracks it.
@@ -46,55 +68,90 @@ impl Listing {
         self.statuses.iter().map(|(path, status)| (path.as_path(), *status != FileStatus::Untracked))
     }
 
-    pub(super) fn tracks(&self, path: &Path) -> bool {
-        path.ancestors().find_map(|it| self.statuses.get(it)).is_some_and(|it| it.is_tracked())
+    pub(super) fn ignores_any(&self) -> bool {
+        !self.ignored.is_empty()
     }
 
-    /// Finds out which files differ from the last commit, and looks into submodules.
-    pub(super) fn compared(mut self, directory: &Path) -> Compared {
+    /// Finds out which files differ from the last commit. Without a commit, all do.
+    pub(super) fn compared(mut self, directory: &Path) -> Self {
         let changed = git(directory, &["diff-index", "-z", "--name-only", "--relative", "--ignore-submodules", "HEAD"]);
-        let changed = changed.as_ref().map(|said| BTreeSet::from_iter(said.split(|byte| *byte == 0)));
+        let changed = changed.ok().map(|said| paths(&said));
         for (path, status) in self.statuses.iter_mut().filter(|(_, status)| **status == FileStatus::Committed) {
-            if changed.as_ref().is_none_or(|all| all.contains(path.as_os_str().as_bytes())) {
+            if changed.as_ref().is_none_or(|all| all.contains(path)) {
                 *status = FileStatus::Modified;
             }
         }
-        for path in self.submodules {
-            let own = directory.join(&path);
-            // The files of a submodule that Git cannot list are not known to equal a commit.
-            let is_empty = std::fs::read_dir(&own).map_or(true, |mut all| all.next().is_none());
-            self.statuses.insert(path.clone(), if is_empty { FileStatus::Omitted } else { FileStatus::Untracked });
-            if let Some(inner) = own.join(".git").exists().then(|| Self::of(&own)).flatten() {
-                self.statuses.remove(&path);
-                self.statuses.extend(inner.compared(&own).0.into_iter().map(|(name, it)| (path.join(name), it)));
-            }
-        }
-        Compared(self.statuses)
+        self
     }
-}
 
-#[derive(Debug)]
-pub(super) struct Compared(BTreeMap<PathBuf, FileStatus>);
-
-impl Compared {
+    /// A directory with a tracked file counts as [`FileStatus::Modified`].
     pub(super) fn status(&self, path: &Path) -> FileStatus {
-        if path.iter().any(|part| part == ".git") {
-            return FileStatus::Committed;
+        let mut inside = self.statuses.range(path.to_owned()..).take_while(|(it, _)| it.starts_with(path));
+        match self.statuses.get(path) {
+            Some(status) => *status,
+            None if inside.any(|(_, it)| it.is_tracked()) => FileStatus::Modified,
+            None if path.ancestors().any(|it| self.ignored.contains(it)) => FileStatus::Ignored,
+            None => FileStatus::Untracked,
         }
-        // A file may have taken the place of a tracked directory, or the reverse.
-        let above = path.ancestors().skip(1).find_map(|it| self.0.get(it)).filter(|it| !it.is_tracked());
-        self.0.get(path).or(above).copied().unwrap_or(FileStatus::Ignored)
     }
 
     /// What this checkout lacks, although the repository has it.
     pub(super) fn omitted(&self) -> impl Iterator<Item = &PathBuf> {
-        self.0.iter().filter(|(_, status)| **status == FileStatus::Omitted).map(|(path, _)| path)
+        self.statuses.iter().filter(|(_, status)| **status == FileStatus::Omitted).map(|(path, _)| path)
     }
 }
 
-fn git(directory: &Path, words: &[&str]) -> Option<Vec<u8>> {
-    let done = Command::new("git").args(words).current_dir(directory).stdin(Stdio::null()).output().ok()?;
-    done.status.success().then_some(done.stdout)
+pub(super) fn tracks(file: &Path) -> io::Result<bool> {
+    let file = file.canonicalize()?;
+    let Some((directory, name)) = file.parent().zip(file.file_name().and_then(OsStr::to_str)) else { return Ok(false) };
+    Ok(is_in_repository(directory)? && !git(directory, &["--literal-pathspecs", "ls-files", "--", name])?.is_empty())
+}
+
+/// Those of the files that Git would ignore if the directory had them. No link may lie above one.
+pub(super) fn would_ignore(directory: &Path, files: &[&Path]) -> io::Result<BTreeSet<PathBuf>> {
+    if files.is_empty() || !is_in_repository(directory)? {
+        return Ok(BTreeSet::new());
+    }
+    // A name that begins with a colon would be a pattern.
+    let lines = Vec::from_iter(files.iter().map(|it| [b"./", it.as_os_str().as_bytes(), b"\0"].concat()));
+    let mut input = tempfile::tempfile()?;
+    input.write_all(&lines.concat()).and_then(|()| input.rewind())?;
+    let done = run(directory, &["check-ignore", "-z", "--no-index", "--stdin"], input.into())?;
+    // The status 1 means that it ignores none.
+    let said = if done.status.code() == Some(1) { Vec::new() } else { answer(done)? };
+    Ok(paths(&said).iter().map(|it| it.strip_prefix(".").unwrap_or(it).to_owned()).collect())
+}
+
+fn is_in_repository(directory: &Path) -> io::Result<bool> {
+    Ok(directory.canonicalize()?.ancestors().any(is_repository))
+}
+
+/// Git passes over a directory `.git` without a `HEAD`. That of a submodule or a work tree is a file.
+pub(super) fn is_repository(directory: &Path) -> bool {
+    let own = directory.join(".git");
+    own.is_file() || own.join("HEAD").try_exists().unwrap_or_else(|_| own.exists())
+}
+
+fn paths(said: &[u8]) -> BTreeSet<PathBuf> {
+    said.split(|byte| *byte == 0).filter(|it| !it.is_empty()).map(|it| OsStr::from_bytes(it).into()).collect()
+}
+
+fn git(directory: &Path, words: &[&str]) -> io::Result<Vec<u8>> {
+    answer(run(directory, words, Stdio::null())?)
+}
+
+fn run(directory: &Path, words: &[&str], input: Stdio) -> io::Result<Output> {
+    let mut git = Command::new("git");
+    for name in OF_OTHER_REPOSITORY {
+        git.env_remove(name);
+    }
+    git.env("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1").args(words).current_dir(directory).stdin(input);
+    git.output().map_err(|error| io::Error::other(format!("it lies in a repository, and git does not start: {error}")))
+}
+
+fn answer(done: Output) -> io::Result<Vec<u8>> {
+    let why = format!("it lies in a repository, and git fails: {}", String::from_utf8_lossy(&done.stderr).trim());
+    if done.status.success() { Ok(done.stdout) } else { Err(io::Error::other(why)) }
 }
 
 #[cfg(test)]
@@ -112,18 +169,17 @@ mod tests {
             rm sparse; for f in edited hidden new .env here/a.o; do echo 2 >$f; done";
         assert!(Command::new("sh").args(["-ec", script]).current_dir(top.path()).status().unwrap().success());
         let app = top.path().join("shop/app");
-        let compared = Listing::of(&app).unwrap().compared(&app);
-        for (path, status) in [
-            ("same", Committed),
-            ("edited", Modified),
-            ("hidden", Modified),
-            ("new", Untracked),
-            (".env", Ignored),
-            ("here/code", Committed),
-            ("here/a.o", Ignored),
-        ] {
+        let compared = Listing::of(&app).unwrap().unwrap().compared(&app);
+        for (path, status) in
+            [("same", Committed), ("edited", Modified), ("hidden", Modified), ("new", Untracked), (".env", Ignored)]
+        {
             assert_eq!(compared.status(Path::new(path)), status, "{path}");
         }
         assert_eq!(Vec::from_iter(compared.omitted()), [Path::new("absent"), Path::new("sparse")]);
+        assert_eq!(would_ignore(&app, &["gone", "gone2/.env"].map(Path::new)).unwrap(), ["gone2/.env".into()].into());
+        assert_eq!(["same", "new"].map(|it| tracks(&app.join(it)).unwrap()), [true, false]);
+
+        std::fs::write(top.path().join("shop/.git/index"), "damaged").unwrap();
+        assert!(Listing::of(&app).unwrap_err().to_string().contains("git fails: fatal:"));
     }
 }

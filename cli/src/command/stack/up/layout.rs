@@ -29,9 +29,6 @@ use super::{
 };
 pub(super) use deployed::Deployed;
 
-/// The key with which a user decides that a path is code.
-pub(super) const SEND_ALL: &str = "'bind: {x-shoal-send: all}' on its mount";
-
 /// What a command deploys.
 #[derive(Debug)]
 pub(super) struct Scope {
@@ -58,9 +55,17 @@ pub(super) struct Local {
     pub(super) is_chosen: bool,
     /// Its mounts, each as the index of the service and the path in the container.
     pub(super) users: BTreeSet<(usize, String)>,
+    /// The paths at or inside it that `x-shoal-keep` names, relative to it.
+    pub(super) kept: BTreeSet<PathBuf>,
+    /// Each container that has a directory above it mounts it read-only in its place there. So no task can write to it.
+    pub(super) is_read_only_in_place: bool,
 }
 
 impl Local {
+    pub(super) fn keeps(&self, inside: &Path) -> bool {
+        self.kept.iter().any(|it| inside.starts_with(it))
+    }
+
     pub(super) fn found(&self) -> Found {
         self.contents.found
     }
@@ -70,7 +75,7 @@ impl Local {
     }
 
     /// Whether it has only what a run on this machine has left, or its user has said to send nothing.
-    fn is_unsent(&self) -> bool {
+    pub(super) fn is_unsent(&self) -> bool {
         match self.send {
             Some(part) => part == SentPart::Nothing,
             None => self.found() == Found::Data && self.is_written && self.contents.unignored.is_none(),
@@ -135,7 +140,9 @@ impl<'a> Layout<'a> {
                 && layout.volumes_inside(path).next().is_none()
             {
                 let shown = layout.shown(path);
-                if is_name_of_file(path) {
+                if is_name_of_file(path)
+                    || layout.in_outer_volumes(path, &locals[*path]).iter().any(|it| layout.is_copy(it))
+                {
                     wrong.push(format!(
                         "{shown} does not exist, and is mounted read-only: create it, or correct the path"
                     ));
@@ -143,6 +150,7 @@ impl<'a> Layout<'a> {
                 layout.notes.push(format!("warning: {shown} does not exist, so tasks get an empty directory"));
             }
         }
+        wrong.extend(layout.places.iter().filter_map(|(path, place)| layout.refuse_unsent_code(path, place)));
         if wrong.is_empty() { Ok(layout) } else { Err(wrong) }
     }
 
@@ -155,11 +163,19 @@ impl<'a> Layout<'a> {
         let local = &self.locals[path];
         match (&self.places[path], local.found()) {
             (Place::Sent, _) => true,
-            _ if local.is_unsent() => false,
+            (place, _) if local.is_unsent() && (local.send.is_some() || *place != self.copy(path, local)) => false,
             (place, Found::Directory | Found::Data) => self.is_copy(place),
             (place, Found::EmptyDirectory) => Some(place) == self.existing_copy(path, local).as_ref(),
             (_, Found::Nothing | Found::File) => false,
         }
+    }
+
+    /// The outermost path of the project in this path's volume to which a task may write.
+    pub(super) fn written_around(&self, path: &Path, place: &Place) -> Option<(&'a Path, &'a Local)> {
+        let mut all = self.locals.iter().map(|(it, local)| (it.as_path(), local));
+        let is_in_volume =
+            |it: &Path| it == path || self.places.get(it).is_some_and(|it| it.volume() == place.volume());
+        all.find(|(it, local)| local.is_written && path.starts_with(it) && is_in_volume(it))
     }
 
     /// The paths inside this one that send nothing, relative to it.
@@ -211,23 +227,18 @@ impl<'a> Layout<'a> {
         let is_data = local.found() == Found::Data && local.is_written;
         match is_data && !may_be_code && (self.is_copy(&place) || place == Place::Sent) {
             true => Err(self.looks_like_data(path, local)),
-            false => Ok(place),
+            false => self.refuse_ignored_reader(path, local, &place).map_or(Ok(place), Err),
         }
     }
 
     fn choose_place(&self, path: &Path, local: &Local) -> Result<Place, String> {
         let whole = |name| Place::Volume { name, subpath: PathBuf::new() };
         let (mut own, mut outer) = (self.existing(path, local)?.map(whole), self.in_outer_volumes(path, local));
-        let is_deployed = |place: &&Place| match place {
-            Place::Volume { name, subpath } => {
-                self.deployed.mounts_of(name).any(|it| Path::new(&it.volume.subpath) == subpath)
-            }
-            Place::Sent => false,
-        };
+        let is_deployed = |place: &&Place| self.is_deployed(place);
         let (found, is_written) = match (local.found(), local.send) {
             (Found::File, _) | (_, None) => (local.found(), local.is_written),
             (_, Some(SentPart::Nothing)) => (Found::Nothing, true),
-            (_, Some(SentPart::All)) => {
+            (_, Some(SentPart::All | SentPart::Tracked)) => {
                 outer.retain(|place| self.is_copy(place));
                 own = None;
                 (Found::Directory, true)
@@ -237,6 +248,9 @@ impl<'a> Layout<'a> {
         own = own.filter(|_| found != Found::File);
         let copy = self.existing_copy(path, local).filter(|_| found != Found::File);
         outer.retain(|_| found != Found::File);
+        if own.is_none() && copy.is_none() && outer.first().is_some_and(|it| self.is_sent_in(it, path, local)) {
+            return Ok(Place::Sent);
+        }
         if let Some(place) = own.iter().chain(&copy).chain(&outer).find(is_deployed) {
             return Ok(place.clone());
         }
@@ -256,6 +270,23 @@ impl<'a> Layout<'a> {
                 let new = is_written.then(|| whole(self.names.volume(path, local.is_home)));
                 Ok(own.or(outer.into_iter().next()).or(new).unwrap_or(Place::Sent))
             }
+        }
+    }
+
+    fn is_deployed(&self, place: &Place) -> bool {
+        let Place::Volume { name, subpath } = place else { return false };
+        self.deployed.mounts_of(name).any(|it| Path::new(&it.volume.subpath) == subpath)
+    }
+
+    /// Whether a path is a sent mount although it lies at `inside` in a volume. That is how a user sends what the volume does not get.
+    fn is_sent_in(&self, inside: &Place, path: &Path, local: &Local) -> bool {
+        let (is_missing, is_new) = (local.found() == Found::Nothing, !self.is_deployed(inside));
+        let has_ignored = local.contents.git.as_ref().is_some_and(|git| git.ignores_any());
+        match (self.is_copy(inside), local.is_read_only_in_place) {
+            _ if local.is_written || local.send.is_some() || local.keeps(Path::new("")) => false,
+            (true, true) => is_new || is_missing || has_ignored,
+            (true, false) => is_new && is_missing && is_name_of_file(path),
+            (false, is_in_place) => is_in_place && local.found() == Found::Directory,
         }
     }
 
@@ -430,7 +461,7 @@ impl<'a> Layout<'a> {
 }
 
 /// Whether the spec has a mount below `target` that decides what is at this path.
-fn is_covered(at: &Path, spec: &Spec, target: &str) -> bool {
+pub(super) fn is_covered(at: &Path, spec: &Spec, target: &str) -> bool {
     spec.mounts()
         .any(|it| it.target != target && Path::new(&it.target).starts_with(target) && at.starts_with(&it.target))
 }

@@ -8,14 +8,14 @@ use shoal_client::{
     volumes,
 };
 use shoal_common::{
-    copy::{CopyPath, Sent},
+    copy::{CopyPath, Rules, Sent},
     path_volume,
     service::{Mount, MountSource},
-    setting::SENT_FILES,
+    setting::{KEEP, SENT_FILES},
 };
 use shoal_compose::{SentPart, Stack};
 use shoal_flags::service::Spec;
-use shoal_proto::{convert::sent_message, pb};
+use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet, btree_map::Entry},
     io,
@@ -24,9 +24,10 @@ use std::{
 
 use super::{
     found::{Contents, Found, find},
-    layout::{Deployed, Layout, Local, Place, SEND_ALL, Scope, is_same},
+    layout::{Deployed, Layout, Local, Place, Scope, is_covered, is_same},
     names::Names,
-    pack::{Source, Upload, withheld_databases},
+    pack::{Source, Upload},
+    trial::{Copy, few},
 };
 use crate::{command::builder::blocking, failure::Failure};
 
@@ -34,22 +35,22 @@ use crate::{command::builder::blocking, failure::Failure};
 #[derive(Debug)]
 pub(super) struct Packed {
     pub(super) shown: String,
-    /// The reference that the upload gets.
-    pub(super) upload: String,
     pub(super) target: Target,
     pub(super) image: LocalImage,
-    /// For a writable copy: what the deploy says about it.
-    pub(super) copy: Option<pb::SentFiles>,
+    pub(super) copy: Option<Copy>,
+    /// What the tasks may lack, for the user of a failed release.
+    pub(super) hints: Vec<String>,
 }
 
 /// Turns each such mount into a volume or a sent mount. Also returns notes for the user. With a `client`, a copy that nobody has
-/// written to may be left behind.
+/// written to may be left behind. `has_rules` says that all hosts know [`Rules`].
 pub(super) async fn settle(
     specs: &mut [Spec],
     stack: &Stack,
     names: &Names,
     (deployed, scope): (&Deployed, &Scope),
     client: Option<&Client>,
+    has_rules: bool,
 ) -> Result<(Vec<Packed>, Vec<String>), Failure> {
     let locals = locals(specs, stack, names, scope, &find)?;
     let plan =
@@ -75,48 +76,58 @@ pub(super) async fn settle(
         }
         let (shown, is_copy, overwrites) =
             (layout.shown(path), *place != Place::Sent, local.send == Some(SentPart::All));
+        let kept = local.kept.iter().map(|it| it.to_string_lossy().into_owned()).collect();
+        let rules = Rules { wins: local.send == Some(SentPart::Tracked), kept, private: BTreeSet::new() };
+        if is_copy && !has_rules && rules != Rules::default() {
+            return Err(Failure::usage(format!(
+                "x-shoal-keep and x-shoal-send: tracked work for {shown} once all hosts are upgraded; see 'shoal cluster upgrade \
+                 --check'"
+            )));
+        }
+        let writer = layout.written_around(path, place);
         let source = Source {
             path: path.to_path_buf(),
             contents: local.contents.clone(),
             points: points.remove(*path).unwrap_or_default(),
             is_copy,
-            databases: if is_copy && !overwrites {
-                withheld_databases(&local.contents, local.is_written)
-            } else {
-                Vec::new()
-            },
+            is_mirror: overwrites,
+            skips_ignored: is_copy && !overwrites && writer.is_some() && (has_rules || local.is_unsent()),
+            may_be_private: has_rules,
             unsent: if is_copy { layout.unsent_inside(path) } else { Vec::new() },
             hidden: hidden(specs, local, place),
         };
-        notes.extend(source.databases.iter().map(|it| {
-            // Only what Git tracks is a part of the release.
-            let warning = if local.contents.git.as_ref().is_some_and(|git| git.tracks(it)) { "warning: " } else { "" };
-            format!(
-                "{warning}{} looks like a database, so it is not sent; 'shoal compose cp' gives it to the tasks, and so does \
-                 {SEND_ALL} if they have none",
-                names.shown(&path.join(it), local.is_home)
-            )
-        }));
+        let covered = Vec::from_iter(source.unsent.iter().chain(&source.hidden).cloned());
         let is_empty = local.found() == Found::Nothing && source.points.is_empty();
-        let Upload { digest, image, statuses } = blocking(move || source.pack())
+        let Upload { digest, image, statuses, met } = blocking(move || source.pack())
             .await
             .map_err(|why| Failure::usage(format!("cannot send {shown}: {}", why.message)))?;
         let target = Target { name: format!("{}_files", stack.name), is_unnamed: true, stack: String::new() };
         let upload = format!("{}@{digest}", target.name);
+        let mut hints = Vec::from_iter(few(met.private.iter(), &shown).map(|files| {
+            format!("only the container's user can read {files}, as on this machine; 'chmod o+rX' opens that to all")
+        }));
         let copy = match place {
             Place::Volume { name, subpath } => {
                 for mount in specs.iter_mut().flat_map(|spec| &mut spec.container.mounts).filter(|it| shows_it(it)) {
                     SENT_FILES.set(&mut mount.volume.labels, upload.clone());
                 }
                 let at = CopyPath { volume: name.parse()?, subpath: subpath.to_string_lossy().into_owned() };
-                Some(sent_message(&at, Sent { upload: upload.clone(), statuses, overwrites }))
+                let sent = Sent { upload: upload.clone(), statuses, overwrites, rules: has_rules.then_some(rules) };
+                let (outer, user) = writer.unwrap_or((path, local));
+                let first = user.users.first().map_or("/", |(_, target)| target);
+                let target = Path::new(first).join(path.strip_prefix(outer).unwrap_or(path));
+                let (path, outer) = (path.to_path_buf(), layout.shown(outer));
+                let copy = Copy { at, sent, path, shown: shown.clone(), outer, target, covered, met };
+                notes.extend(copy.notes());
+                hints.extend(copy.notes());
+                Some(copy)
             }
             Place::Sent => {
                 mount_sent(specs, local, &upload, is_empty.then_some((deployed, scope, &shown)))?;
                 None
             }
         };
-        packed.push(Packed { shown, upload, target, image, copy });
+        packed.push(Packed { shown, target, image, copy, hints });
     }
     Ok((packed, notes))
 }
@@ -212,7 +223,7 @@ pub(super) fn locals(
             });
             let refusal = match (send, local.send) {
                 (Some(SentPart::Nothing), _) if local.found() == Found::File => "cannot be none for a file",
-                (Some(own), Some(other)) if own != other => "is all for one mount, and none for another",
+                (Some(own), Some(other)) if own != other => "differs between its mounts",
                 _ => "",
             };
             if !refusal.is_empty() {
@@ -225,7 +236,41 @@ pub(super) fn locals(
             local.users.insert((index, mount.target.clone()));
         }
     }
+    let needs_git = |it: &Local| it.is_chosen && it.is_written && matches!(it.send, None | Some(SentPart::Tracked));
+    for (path, local) in locals.iter().filter(|(_, it)| needs_git(it)) {
+        if let Some(why) = &local.contents.git_error {
+            return Err(Failure::usage(format!(
+                "cannot tell the code of {} from its data: {why}",
+                names.shown(path, local.is_home)
+            )));
+        }
+    }
+    relate(&mut locals, specs);
     Ok(locals)
+}
+
+/// Finds what each path has from the mounts of the others.
+fn relate(locals: &mut BTreeMap<PathBuf, Local>, specs: &[Spec]) {
+    let mounts =
+        Vec::from_iter(locals.iter().flat_map(|(path, it)| it.users.iter().map(|at| (path.clone(), at.clone()))));
+    let kept = mounts.iter().flat_map(|(path, (index, target))| {
+        KEEP.paths(&specs[*index].labels).filter(|it| it.sidecar.is_none()).filter_map(move |it| {
+            let at = Some(Path::new(it.path())).filter(|at| !is_covered(at, &specs[*index], target))?;
+            Some(path.join(at.strip_prefix(target).ok()?))
+        })
+    });
+    let kept = Vec::from_iter(kept);
+    for (path, local) in locals {
+        let inside =
+            kept.iter().filter_map(|it| it.strip_prefix(path).ok().or(path.starts_with(it).then_some(Path::new(""))));
+        local.kept = inside.map(|it| it.components().collect()).collect();
+        let mut above = mounts.iter().filter(|(outer, _)| outer != path && path.starts_with(outer)).peekable();
+        let is_in_place = |(outer, (index, target)): &(PathBuf, (usize, String))| {
+            let at = Path::new(target).join(path.strip_prefix(outer).unwrap_or(path));
+            local.users.iter().any(|(user, own)| user == index && Path::new(own) == at)
+        };
+        local.is_read_only_in_place = !local.is_written && above.peek().is_some() && above.all(is_in_place);
+    }
 }
 
 /// The volumes with `external: true` that the services mount. Compose refuses to create them.

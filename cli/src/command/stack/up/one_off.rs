@@ -1,14 +1,14 @@
 //! Provides what a one-off container of a service needs. Unlike `up`, it changes nothing that is deployed already.
 
 use shoal_client::{Client, networks, pin::same, state::Outcome};
-use shoal_common::setting::SENT_FILES;
+use shoal_common::{copy::CopyPath, setting::SENT_FILES};
 use shoal_compose::service_name;
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
 
 use super::{Prepared, Purpose, prepare, ship};
 use crate::{
-    command::stack::{converge::converge, deploy},
+    command::stack::{converge::converge, copies, deploy},
     connection::Connection,
     failure::{Exit, Failure},
     out,
@@ -26,6 +26,9 @@ pub(in crate::command::stack) async fn provide(
         prepare(daemon, a, Purpose::OneOff).await?;
     let (stack, name) = (request.name.clone(), service_name(&request.name, key));
     let deployed = || present.iter().flat_map(|it| &it.spec);
+    if a.build {
+        request.services.iter().try_for_each(|spec| refuse_other_files(spec, &present))?;
+    }
     let needed = deployed().map(|it| it.name.clone()).filter(|it| *it != name && selection.deployed.contains(it));
     let needed = Vec::from_iter(needed);
     if !needed.is_empty() {
@@ -61,7 +64,9 @@ pub(in crate::command::stack) async fn provide(
         request.services.iter_mut().for_each(|spec| keep_copies(spec, &present));
     }
     builds.retain(|build| request.services.iter().any(|spec| build.names.contains(&image(spec))));
-    ship(&client, &mut request, &builds, &packed, a).await?;
+    let new =
+        packed.iter().filter_map(|it| it.copy.clone()).filter(|copy| deployed().all(|it| !has_copy(it, &copy.at)));
+    ship(&client, &mut request, &builds, &packed, new.collect(), a).await?;
 
     let base = request.services.extract_if(.., |spec| spec.name == name).next();
     let mut base =
@@ -69,7 +74,6 @@ pub(in crate::command::stack) async fn provide(
     keep_versions(&mut base, &present);
     keep_missing(&client, &mut request).await?;
     request.is_for_one_off = true;
-    request.copies.retain(|copy| present.iter().flat_map(|it| &it.spec).all(|spec| !has_copy(spec, copy)));
     // Without anything to deploy, the call still checks the external volumes.
     request.dry_run = request.services.is_empty() && request.networks.is_empty() && request.files.is_empty();
     if request.dry_run {
@@ -82,8 +86,29 @@ pub(in crate::command::stack) async fn provide(
     Ok(base)
 }
 
-fn has_copy(spec: &pb::ServiceSpec, copy: &pb::SentFiles) -> bool {
-    spec.container.iter().flat_map(|it| &it.mounts).any(|it| format!("{}/{}", it.source, it.subpath) == copy.path)
+fn has_copy(spec: &pb::ServiceSpec, at: &CopyPath) -> bool {
+    spec.container
+        .iter()
+        .flat_map(|it| &it.mounts)
+        .any(|it| it.source == at.volume.as_str() && it.subpath == at.subpath)
+}
+
+/// The managers refuse this too, but only after the command has deployed its dependencies.
+fn refuse_other_files(spec: &pb::ServiceSpec, present: &[pb::Service]) -> Result<(), Failure> {
+    let servers = present.iter().flat_map(|it| &it.spec).filter(|it| it.job.iter().all(|job| !job.schedule.is_empty()));
+    for (path, own) in copies::of(spec) {
+        let users = servers.clone().flat_map(|it| copies::of(it).map(move |(path, mount)| (it, path, mount)));
+        let users = Vec::from_iter(users.filter(|(_, at, _)| *at == path));
+        if let Some((user, ..)) = users.first()
+            && users.iter().all(|(.., it)| SENT_FILES.get(&it.volume_labels) != SENT_FILES.get(&own.volume_labels))
+        {
+            return Err(Failure::usage(format!(
+                "--build would change the files that {} has at {}; send them with 'shoal up', or run the command without --build",
+                user.name, own.target
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// The newest version of a secret or config may be that of a failed release, so the one that a service has counts.
@@ -112,7 +137,7 @@ fn keep_copies(spec: &mut pb::ServiceSpec, present: &[pb::Service]) {
         let (new, had) = (SENT_FILES.take(&mut mount.volume_labels), SENT_FILES.get(&had.volume_labels));
         if let Some(had) = had.filter(|_| same.is_some()) {
             if new.as_ref() != Some(had) {
-                out::note(format!("{} has the deployed files; --build or 'shoal up' sends yours", mount.target));
+                out::note(format!("{} has the deployed files; 'shoal up' sends yours", mount.target));
             }
             SENT_FILES.set(&mut mount.volume_labels, had.clone());
         }

@@ -1,33 +1,37 @@
 //! Packs a path of the project for its upload, without what must not reach the cluster.
 
-use shoal_client::uploads::{LocalImage, MountPoints, pack_files};
+use shoal_client::uploads::{Choice, LocalImage, MountPoints, pack_files};
 use shoal_common::{
     copy::{FileStatus, Statuses},
-    database::{has_sqlite_name, marks_its_directory, of_journal},
+    database::Databases,
     upload::Digest,
 };
 use std::{
-    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    fs::Metadata,
     io,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
-    thread,
 };
 
 use super::{
-    found::{Contents, Found},
-    git::Listing,
+    found::{Contents, Found, database_at},
+    git::{self, Listing},
 };
 
 /// All paths but the first are relative to it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Source {
     pub(super) path: PathBuf,
     pub(super) contents: Contents,
     pub(super) points: MountPoints,
     /// Whether its host merges it into a volume.
     pub(super) is_copy: bool,
-    /// See [`withheld_databases`].
-    pub(super) databases: Vec<PathBuf>,
+    /// `x-shoal-send: all`. Otherwise a copy gets no database that Git does not track.
+    pub(super) is_mirror: bool,
+    pub(super) skips_ignored: bool,
+    /// Hosts of release 0.4 would not give a private file to the container's user.
+    pub(super) may_be_private: bool,
     /// Other paths of the project inside it, which send nothing.
     pub(super) unsent: Vec<PathBuf>,
     /// What other mounts hide from all tasks. It is sent unless the upload would be too large, because deployed digests include it.
@@ -40,71 +44,111 @@ pub(super) struct Upload {
     pub(super) image: LocalImage,
     /// Only of a copy.
     pub(super) statuses: Option<Statuses>,
+    pub(super) met: Met,
 }
 
-/// Each path that packing has met, and whether it is sent.
-type Met = Vec<(PathBuf, bool)>;
+/// What has become of the paths of a source. Nothing inside an unsent directory is listed.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Met {
+    /// Those that are sent, and those that are [`FileStatus::Omitted`].
+    pub(super) statuses: BTreeMap<PathBuf, FileStatus>,
+    pub(super) ignored: BTreeSet<PathBuf>,
+    pub(super) databases: BTreeSet<PathBuf>,
+    /// The outermost files and directories that are sent as private.
+    pub(super) private: BTreeSet<PathBuf>,
+}
 
-/// The databases of this machine that a copy does not get, unless its user wants all files.
-pub(super) fn withheld_databases(contents: &Contents, is_written: bool) -> Vec<PathBuf> {
-    let is_data = contents.found == Found::Data && is_written;
-    contents.databases.iter().filter(|it| is_data || (contents.has_sources && has_sqlite_name(it))).cloned().collect()
+/// Whether other users of this machine cannot read a file, or enter a directory.
+pub(super) fn is_closed(about: &Metadata) -> bool {
+    !about.is_symlink() && about.mode() & if about.is_dir() { 0o001 } else { 0o004 } == 0
+}
+
+/// Tasks write their own bytecode, so that of this machine would always conflict.
+pub(super) fn is_bytecode(path: &Path) -> bool {
+    path.iter().any(|part| part == "__pycache__")
 }
 
 impl Source {
     /// This blocks.
     pub(super) fn pack(&self) -> io::Result<Upload> {
         if self.contents.found == Found::Nothing {
-            let (digest, image) = pack_files(tempfile::tempdir()?.path(), &self.points, &|_| true)?;
-            return Ok(Upload { digest, image, statuses: None });
+            let (digest, image) =
+                pack_files(tempfile::tempdir()?.path(), &self.points, &mut |_, _| Ok(Choice::Public))?;
+            return Ok(Upload { digest, image, statuses: None, met: Met::default() });
         }
-        thread::scope(|scope| {
-            let git = self.contents.git.clone().filter(|_| self.is_copy);
-            let git = git.map(|listing| scope.spawn(|| listing.compared(&self.path)));
-            let (digest, image, files) = match self.pack_without(&[]) {
-                Err(error) if error.kind() == io::ErrorKind::FileTooLarge && !self.hidden.is_empty() => {
-                    self.pack_without(&self.hidden)
-                }
-                packed => packed,
-            }?;
-            let git = git.and_then(|asked| asked.join().ok());
-            let status = |(path, is_sent): (PathBuf, bool)| {
-                let status = git.as_ref().map_or(FileStatus::Untracked, |git| git.status(&path));
-                (path, if is_sent { status } else { FileStatus::Omitted })
-            };
-            let omitted = git.iter().flat_map(|git| git.omitted()).map(|path| (path.clone(), false));
-            let statuses = self.is_copy.then(|| Statuses::of_files(files.into_iter().chain(omitted).map(status)));
-            Ok(Upload { digest, image, statuses })
-        })
-    }
-
-    fn pack_without(&self, hidden: &[PathBuf]) -> io::Result<(Digest, LocalImage, Met)> {
-        let files = RefCell::new(Vec::new());
-        let is_sent = |path: &Path| {
-            let path = path.strip_prefix(&self.path).unwrap_or(path);
-            // Tasks write their own bytecode, so that of this machine would always conflict.
-            if self.is_copy && path.ends_with("__pycache__") {
-                return false;
+        self.need_git(self.skips_ignored)?;
+        match self.pack_without(&[]) {
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge && !self.hidden.is_empty() => {
+                self.pack_without(&self.hidden)
             }
-            let is_sent = !self.unsent.iter().chain(hidden).any(|it| it == path) && !self.is_of_database(path);
-            files.borrow_mut().push((path.to_owned(), is_sent));
-            is_sent
-        };
-        let (digest, image) = pack_files(&self.path, &self.points, &is_sent)?;
-        Ok((digest, image, files.into_inner()))
+            packed => packed,
+        }
     }
 
-    /// A journal of this machine would damage the tasks' database. Beside the mark of a database, only tracked files are code.
-    fn is_of_database(&self, path: &Path) -> bool {
-        self.databases.iter().any(|database| {
-            let has_code = |git: &Listing| git.files().any(|(it, is_tracked)| is_tracked && it.starts_with(path));
-            let is_beside = || {
-                database.parent().is_some_and(|it| path.starts_with(it) && path != it)
-                    && !self.contents.git.as_ref().is_some_and(|git| git.tracks(path) || has_code(git))
-            };
-            path == database || of_journal(path) == Some(database) || (marks_its_directory(database) && is_beside())
-        })
+    fn pack_without(&self, hidden: &[PathBuf]) -> io::Result<Upload> {
+        let (mut met, mut repositories) = (Met::default(), BTreeMap::new());
+        let compared = |git: Listing, at: &Path| if self.is_copy { git.compared(&self.path.join(at)) } else { git };
+        repositories.extend(self.contents.git.clone().map(|git| (PathBuf::new(), compared(git, Path::new("")))));
+        let mut databases = Databases::new(|path: &Path| Ok(database_at(&self.path.join(path))));
+        let (digest, image) = pack_files(&self.path, &self.points, &mut |path, about| {
+            let (is_top, is_gits) = (path.as_os_str().is_empty(), path.iter().any(|part| part == ".git"));
+            let mut status = status(&repositories, path);
+            if self.is_copy && is_bytecode(path) {
+                return Ok(Choice::Unsent);
+            }
+            if self.skips_ignored && status == FileStatus::Ignored && !is_gits {
+                met.ignored.extend((!met.ignored.contains(Path::new(""))).then(|| path.to_owned()));
+                return Ok(Choice::Unsent);
+            }
+            // A link cannot take the place of a mount point.
+            let is_hidden = hidden.iter().chain(self.hidden.iter().filter(|_| self.is_copy && about.is_symlink()));
+            let is_unsent = self.unsent.iter().chain(is_hidden).any(|it| it == path);
+            let is_own = is_top || is_gits || is_unsent || status.is_tracked();
+            let is_database = self.is_copy && !self.is_mirror && !is_own && databases.at(path)?.is_some();
+            if is_unsent || is_database {
+                met.databases.extend(is_database.then(|| path.to_owned()));
+                met.statuses.insert(path.to_owned(), FileStatus::Omitted);
+                return Ok(Choice::Unsent);
+            }
+            if about.is_dir() && !is_top && !is_gits && git::is_repository(&self.path.join(path)) {
+                match Listing::of(&self.path.join(path)) {
+                    Ok(inner) => repositories.extend(inner.map(|git| (path.to_owned(), compared(git, path)))),
+                    Err(error) if self.skips_ignored => return Err(error),
+                    Err(_) => {}
+                }
+                status = status.min(self::status(&repositories, path));
+            }
+            met.statuses.insert(path.to_owned(), if is_gits { FileStatus::Committed } else { status });
+            if path.ancestors().any(|it| met.private.contains(it)) {
+                return Ok(if status.is_tracked() { Choice::Public } else { Choice::Private });
+            }
+            // What Git tracks has the modes of the checkout's umask.
+            if !self.may_be_private || !is_closed(about) || status.is_tracked() || status == FileStatus::Omitted {
+                return Ok(Choice::Public);
+            }
+            self.need_git(!self.is_mirror)?;
+            if self.contents.found == Found::File && git::tracks(&self.path)? {
+                return Ok(Choice::Public);
+            }
+            met.private.insert(path.to_owned());
+            Ok(Choice::Private)
+        })?;
+        let omitted = repositories.iter().flat_map(|(at, git)| git.omitted().map(|path| at.join(path)));
+        met.statuses.extend(omitted.map(|path| (path, FileStatus::Omitted)));
+        met.statuses.remove(Path::new(""));
+        let statuses = self.is_copy.then(|| Statuses::of_files(met.statuses.clone()));
+        Ok(Upload { digest, image, statuses, met })
     }
+
+    fn need_git(&self, is_needed: bool) -> io::Result<()> {
+        self.contents.git_error.clone().filter(|_| is_needed).map_or(Ok(()), |why| Err(io::Error::other(why)))
+    }
+}
+
+/// The nearest repository at or above the path decides.
+fn status(repositories: &BTreeMap<PathBuf, Listing>, path: &Path) -> FileStatus {
+    let nearest = path.ancestors().find_map(|at| Some(repositories.get(at)?.status(path.strip_prefix(at).ok()?)));
+    nearest.unwrap_or(FileStatus::Untracked)
 }
 
 #[cfg(test)]
@@ -112,31 +156,54 @@ mod tests {
     use super::{super::found::find, *};
     use std::process::Command;
 
-    #[test]
-    fn a_copy_gets_the_code_and_none_of_the_databases_of_this_machine() {
+    fn project(script: &str) -> (tempfile::TempDir, Source) {
         let project = tempfile::tempdir().unwrap();
-        let script = "git init -q; mkdir -p pg/base media __pycache__ node_modules; touch app.py pg/init.sql; git add .
-            echo '*' >.git/info/exclude; touch dump.rdb dev.db dev.db-wal pg/PG_VERSION pg/base/1 media/a.jpg __pycache__/a.pyc
-            truncate -s 300M node_modules/large";
-        assert!(Command::new("sh").args(["-ec", script]).current_dir(project.path()).status().unwrap().success());
-        let contents = find(project.path()).unwrap();
-        let mut source = Source {
-            path: project.path().to_owned(),
-            databases: withheld_databases(&contents, true),
-            contents,
-            points: MountPoints::new(),
-            is_copy: true,
-            unsent: Vec::new(),
-            hidden: Vec::new(),
-        };
+        let script = format!("chmod 755 .; umask 022; {script}");
+        assert!(Command::new("sh").args(["-ec", &script]).current_dir(project.path()).status().unwrap().success());
+        let (path, contents) = (project.path().to_owned(), find(project.path()).unwrap());
+        let (is_copy, skips_ignored, may_be_private) = (true, true, true);
+        (project, Source { path, contents, is_copy, skips_ignored, may_be_private, ..Source::default() })
+    }
+
+    fn shown<'p>(paths: impl IntoIterator<Item = &'p PathBuf>) -> String {
+        Vec::from_iter(paths.into_iter().map(|it| it.to_string_lossy()).filter(|it| !it.contains(".git"))).join(" ")
+    }
+
+    #[test]
+    fn a_copy_gets_what_git_does_not_ignore_and_no_untracked_database() {
+        let (_project, source) = project(
+            "git init -q; mkdir -p pg/base media __pycache__ a/b/c lib new; touch app.py pg/init.sql
+             sqlite3 lookup.db 'create table t(n)'; git add .; printf '.env\\nmedia\\n*.log\\n' >.gitignore
+             touch .env media/a.jpg __pycache__/a.pyc new/a.log new/a.py pg/PG_VERSION pg/base/1 a/b/c/rows-wal
+             sqlite3 a/b/c/rows2 'create table t(n)'; mv a/b/c/rows2 a/b/c/rows; echo '@ IN SOA' >example.db
+             cd lib; git init -q; echo '*.o' >.gitignore; touch code a.o",
+        );
+        let met = source.pack().unwrap().met;
+        let sent = met.statuses.iter().filter(|(_, it)| **it != FileStatus::Omitted).map(|(path, _)| path);
+        assert_eq!(shown(sent), "a a/b a/b/c app.py example.db lib lib/code lookup.db new new/a.py pg pg/init.sql");
+        assert_eq!(shown(&met.ignored), ".env lib/a.o media new/a.log");
+        assert_eq!(shown(&met.databases), "a/b/c/rows a/b/c/rows-wal pg/PG_VERSION pg/base");
+    }
+
+    #[test]
+    fn what_other_mounts_hide_is_left_out_only_if_the_upload_would_be_too_large() {
+        let (_project, mut source) = project("mkdir node_modules; truncate -s 300M node_modules/large");
         assert_eq!(source.pack().unwrap_err().kind(), io::ErrorKind::FileTooLarge);
         source.hidden.push("node_modules".into());
-        let statuses = source.pack().unwrap().statuses.unwrap();
-        let status = |path: &str| statuses.of(Path::new(path));
-        assert_eq!(["app.py", "pg/init.sql"].map(status), [FileStatus::Modified; 2]);
-        assert_eq!(status("media/a.jpg"), FileStatus::Ignored);
-        for path in ["dump.rdb", "dev.db", "dev.db-wal", "pg/PG_VERSION", "pg/base/1", "node_modules/large"] {
-            assert_eq!(status(path), FileStatus::Omitted, "{path}");
-        }
+        assert_eq!(source.pack().unwrap().statuses.unwrap().of(Path::new("node_modules/large")), FileStatus::Omitted);
+    }
+
+    #[test]
+    fn what_others_cannot_read_is_private_unless_git_tracks_it() {
+        let script =
+            "git init -q; mkdir keys src; touch src/a; git add .; echo .env >.gitignore; touch .env keys/a open";
+        let digest = |modes: &str| {
+            let (_project, mut source) = project(&format!("{script}; {modes}"));
+            (source.is_copy, source.skips_ignored, source.unsent) = (false, false, vec![".git".into()]);
+            source.pack().map(|it| (it.digest, shown(&it.met.private))).unwrap()
+        };
+        assert_eq!(digest("chmod go= . src src/a"), digest("true"));
+        assert_eq!(digest("chmod o= .env keys").1, ".env keys");
+        assert_ne!(digest("chmod o= keys").0, digest("true").0);
     }
 }

@@ -2,7 +2,7 @@
 
 use shoal_client::{Client, projects, services, uploads};
 use shoal_common::{
-    Reference,
+    Level, Reference,
     service::FailureAction,
     setting::{self, NEVER_PULLS},
 };
@@ -97,12 +97,13 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
             return Err(if draft.wrong.is_empty() { unreached } else { failed(draft.wrong) });
         }
     };
-    let (hosts, present, claims, uploaded, last) = tokio::join!(
+    let (hosts, present, claims, uploaded, last, cluster) = tokio::join!(
         Hosts::list(&client),
         services::list(&client, &[]),
         shoal_client::volumes::claims(&client, ""),
         uploads::list(&client, ""),
-        projects::stack(&client, &name)
+        projects::stack(&client, &name),
+        async { client.control().get_cluster(pb::GetClusterRequest {}).await }
     );
     let last = match last {
         // A caller who may not see the stack is refused by the deploy.
@@ -141,7 +142,9 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     defaults::apply(&mut draft.specs);
     let scope = Scope { services: selection.deployed.clone() };
     let examiner = (purpose != Purpose::OneOff).then_some(&client);
-    let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner).await {
+    let has_rules = Level(cluster?.get_ref().level()) >= Level::V0_5;
+    let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner, has_rules).await
+    {
         Ok((packed, said)) => {
             said.iter().for_each(|it| if it.starts_with("warning:") { out::note(it) } else { notes.once(it) });
             packed
@@ -183,7 +186,7 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     request.unwritten_copies = unwritten_copies;
     request.is_partial = !a.services.is_empty() && !a.prune;
     request.commit = history::commit(files.directory());
-    request.copies = packed.iter().filter_map(|it| it.copy.clone()).collect();
+    request.copies = packed.iter().filter_map(|it| Some(it.copy.as_ref()?.message())).collect();
     recreate::by_flags(&mut request, a, &deployed.claims);
     selection.restrict(&mut request, &stack, &present);
     let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;

@@ -141,6 +141,7 @@ const FIELDS: &[(&str, u32, &str)] = &[
     ("CreateVolumeRequest.name", 100, VOLUMES),
     ("RemoveVolumeRequest.name", 100, VOLUMES),
     ("MergeFilesRequest.volume", 100, VOLUMES),
+    ("TryMergeRequest.volume", 100, VOLUMES),
     ("ExamineVolumeRequest.volume", 100, VOLUMES),
     ("FileVersionsRequest.volume", 100, VOLUMES),
     ("ExportVolumeRequest.name", 100, VOLUMES),

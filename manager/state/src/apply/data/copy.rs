@@ -178,7 +178,12 @@ impl State {
         let deploys = stack.and_then(|stack| self.deploys.get(stack)).into_iter().flat_map(Deploys::all);
         let known =
             present.into_iter().chain(deploys.filter_map(|it| it.copies.get(path))).find(|it| it.upload == *upload);
-        known.cloned().unwrap_or_else(|| Sent { upload: upload.clone(), statuses: None, overwrites: false })
+        known.cloned().unwrap_or_else(|| Sent {
+            upload: upload.clone(),
+            statuses: None,
+            overwrites: false,
+            rules: None,
+        })
     }
 
     /// The uploads that services other than one-off commands name for a copy. The greatest is the newest one that no job has.

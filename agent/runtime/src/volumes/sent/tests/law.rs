@@ -67,6 +67,10 @@ fn replace(top: &Path, files: &Files) {
     files.iter().for_each(|(path, content)| write(&top.join(path), Some(content)));
 }
 
+fn is_refusal(error: &io::Error) -> bool {
+    error.to_string().contains("x-shoal-keep")
+}
+
 #[derive(Clone)]
 struct Release {
     commit: String,
@@ -91,7 +95,9 @@ struct Known {
 struct History {
     dir: tempfile::TempDir,
     rng: StdRng,
+    /// `x-shoal-send: all`, and `tracked`.
     overwrites: bool,
+    wins: bool,
     /// The tracked files, and what the old server's clone has besides them.
     tracked: Files,
     extras: Files,
@@ -108,11 +114,13 @@ impl History {
     fn new(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let (dir, overwrites) = (tempfile::tempdir().unwrap(), rng.random_ratio(1, 4));
+        let wins = !overwrites && rng.random_ratio(1, 3);
         let (tracked, extras, committed, releases, known) = Default::default();
         let mut it = Self {
             dir,
             rng,
             overwrites,
+            wins,
             tracked,
             extras,
             committed,
@@ -185,14 +193,21 @@ impl History {
         self.committed.extend(self.tracked.values().cloned());
         let (source, mut files) = (self.rng.random_range(0..5), self.tracked.clone());
         let (has_extras, has_git) = (source < 2 || (source == 4 && self.rng.random()), source != 4);
-        files.extend(self.extras.clone().into_iter().filter(|_| has_extras));
+        // The first release may be that of an earlier client, which sent everything.
+        let has_rules = !self.releases.is_empty() || self.rng.random();
+        let is_sent = |path: &str| {
+            self.overwrites || !has_rules || UNTRACKED.contains(&path) || (!has_git && IGNORED.contains(&path))
+        };
+        files.extend(self.extras.clone().into_iter().filter(|(path, _)| has_extras && is_sent(path)));
         let status = |path: &String| match path.as_str() {
             path if !has_git || UNTRACKED.contains(&path) => FileStatus::Untracked,
             path if TRACKED.contains(&path) => FileStatus::Committed,
             _ => FileStatus::Ignored,
         };
         let statuses = Some(Statuses::of_files(files.keys().map(|path| (path.into(), status(path)))));
-        let sent = Sent { upload: format!("upload-{}", self.releases.len()), statuses, overwrites: self.overwrites };
+        let (upload, rules) =
+            (format!("upload-{}", self.releases.len()), Rules { wins: self.wins, ..Rules::default() });
+        let sent = Sent { upload, statuses, overwrites: self.overwrites, rules: has_rules.then_some(rules) };
         replace(&self.at(&sent.upload), &files);
         self.releases.push(Release { commit: self.git("work", &["write-tree"]).unwrap(), files, sent });
         self.releases.last().unwrap().clone()
@@ -219,10 +234,11 @@ impl History {
             merge: Some(merge.clone()).filter(|_| !as_earlier_release),
         };
         let merged = if as_earlier_release { Ok(true) } else { copied.merge(&merge, &from, &|| true) };
-        let merged = merged.and_then(|_| copied.prepare(&merge.subpath, &start));
+        let merged = merged.and_then(|_| copied.prepare(&merge.subpath, &start, None));
         STEPS_LEFT.set(None);
         let (after, aside) =
             (read(&self.at("volume/content")), BTreeSet::from_iter(read(&self.at("volume/aside")).into_values()));
+        assert!(!merged.as_ref().is_err_and(is_refusal) || after == before, "a merge that is refused changes nothing");
         let has_arrived = |(path, content): &(String, Vec<u8>)| {
             before.get(path) != Some(content) || (merged.is_ok() && release.files.get(path) == Some(content))
         };
@@ -246,7 +262,19 @@ impl History {
 
     fn deploy(&mut self, release: &Release) {
         let (uploads, arrived) = (read(&self.at("volume/content")), self.known.arrived.clone());
-        self.merge(release, false).unwrap();
+        // The user removes what a task has written, or drops a change of a database.
+        while let Err(refusal) = self.merge(release, false) {
+            assert!(is_refusal(&refusal), "{refusal}");
+            let path = refusal.to_string().split('"').nth(1).unwrap().to_owned();
+            if DATABASES.contains(&path.as_str()) {
+                self.extras.remove(&path);
+                self.releases.pop();
+                return;
+            }
+            assert!(!self.overwrites && !self.wins && uploads[&path].starts_with(b"task"), "{refusal}");
+            write(&self.at("volume/content").join(&path), None);
+            write(&self.at("server").join(&path), None);
+        }
         let report = self.report();
         let (now, last) = (read(&self.at("volume/content")), self.known.last.replace(release.clone()));
         let had = last.as_ref().map(|it| it.files.clone()).unwrap_or_default();
@@ -255,12 +283,15 @@ impl History {
             None => arrived.get(*path) == had.get(*path),
         };
         for path in had.keys().chain(release.files.keys()).filter(is_changed) {
-            // A rollback gives a file that had stayed its earlier version.
-            let is_taken_back = !release.files.contains_key(path) && now.get(path) != uploads.get(path);
-            let lists =
-                [&report.edited, &report.databases, if is_taken_back { &report.set_aside } else { &report.kept }];
+            // What Git does not track may stay unnamed, if the release lacks it or may ignore it.
+            let may_stay = !TRACKED.contains(&path.as_str())
+                && (!release.files.contains_key(path) || release.sent.rules.is_none());
+            let lists = [&report.conflicts.databases, &report.conflicts.edited, &report.kept];
             let is_named = lists.iter().any(|it| it.first.contains(path) || it.count > it.first.len() as u64);
-            assert!(now.get(path) == release.files.get(path) || is_named, "{path} has not arrived, and is not named");
+            assert!(
+                now.get(path) == release.files.get(path) || is_named || may_stay,
+                "{path} has not arrived, and is not named"
+            );
         }
         let was_ignored = |path: &&str| {
             last.iter()
@@ -275,7 +306,7 @@ impl History {
         self.merge(release, false).unwrap();
         assert_eq!(read(&self.at("volume/content")), now, "a repeated merge changes nothing");
 
-        // Where Git refuses, the user follows the warning, on the server too.
+        // Where Git refuses, the task's version goes on the server too.
         let (old, server) = (last.map(|it| it.commit), read(&self.at("server")));
         let trees = Vec::from_iter(old.iter().chain([&release.commit]).map(String::as_str));
         let check_out = [&["read-tree", "-m", "-u"], &trees[..]].concat();
@@ -344,7 +375,8 @@ impl History {
         let after = read(&self.at("volume/content"));
         let is_tasks = |path: &&String| {
             before.get(*path).is_some_and(|it| it.starts_with(b"task"))
-                && (after.get(*path) != before.get(*path) || (self.overwrites && !release.files.contains_key(*path)))
+                && (after.get(*path) != before.get(*path)
+                    || ((self.overwrites || self.wins) && !release.files.contains_key(*path)))
         };
         self.known.unjudged.extend(before.keys().filter(is_tasks).cloned());
     }

@@ -125,10 +125,12 @@ fn no_data_is_replaced_by_files_and_no_files_are_hidden_by_a_volume() {
             assert_eq!(is_copied, found == Found::Directory && is_written);
             project.cluster.specs.retain(|_| !is_copied);
             project.deployed_earlier("other", "dir-data", 1);
-            assert_eq!(
-                project.up(&[service]).unwrap(),
-                [if found == Found::File { "copy /d=sent" } else { "copy /d=dir-data" }]
-            );
+            match project.up(&[service]) {
+                Err(refusal) => assert!(found == Found::Directory && refusal.contains("volume shop_dir-data")),
+                Ok(mounts) => {
+                    assert_eq!(mounts, [if found == Found::File { "copy /d=sent" } else { "copy /d=dir-data" }])
+                }
+            }
             project.remove_services();
             let is_sent = project.up(&[service]) == Ok(vec!["copy /d=sent".to_owned()]);
             assert_eq!(is_sent, found == Found::File || (has_files && !is_written), "{found:?}");
@@ -142,7 +144,7 @@ fn an_inner_path_lies_in_the_outer_volume_also_when_the_file_no_longer_has_that(
     assert_eq!(project.up(&[APP, COPY]).unwrap(), ["app /d=dir-data/uploads", "copy /d=dir-data"]);
     let app = project.mounts(0);
     assert!(CREATE_SUBPATH.is_on(&app[0].volume.labels));
-    project.has = vec![("uploads", Found::Directory)];
+    project.has = vec![("uploads", Found::Data)];
     project.up(&[APP]).unwrap();
     assert_eq!(project.mounts(0), app);
     project.has.clear();
@@ -205,7 +207,7 @@ fn an_inner_volume_stays_in_the_outer_path_while_the_file_lacks_its_service() {
 fn a_later_reader_inside_a_volume_gets_its_files_and_not_those_of_the_checkout() {
     let mut project = Project::new();
     project.up(&[COPY]).unwrap();
-    project.has = vec![("data", Found::Directory), ("uploads", Found::Directory), ("a.conf", Found::File)];
+    project.has = vec![("data", Found::Data), ("uploads", Found::Data), ("a.conf", Found::File)];
     let mounts = project.up(&[COPY, ("web", "volumes: ['./data/uploads:/u:ro', './data/a.conf:/c:ro']")]).unwrap();
     assert_eq!(mounts, ["copy /d=dir-data", "web /u=dir-data/uploads", "web /c=sent"]);
     assert!(project.notes.contains("warning: ./data/a.conf is sent from here"), "{}", project.notes);
@@ -410,7 +412,6 @@ fn the_key_decides_instead_of_a_guess() {
         assert_eq!(project.up(&[("copy", &with("none"))]).unwrap(), ["copy /d=dir-data"]);
         assert!(!project.notes.contains("warning"), "{}", project.notes);
         assert_eq!(project.up(&[("copy", &with("all"))]).unwrap(), ["copy /d=copy-data/content"]);
-        assert!(project.notes.contains("stays in the volume shop_dir-data"), "{}", project.notes);
         for service in [("copy", with("none").as_str()), COPY] {
             assert_eq!(project.up(&[service]).unwrap(), ["copy /d=copy-data/content"]);
         }
@@ -434,14 +435,29 @@ fn leftovers_refuse_only_a_new_path_without_tracked_files() {
 }
 
 #[test]
-fn a_volume_that_takes_no_files_names_one_that_has_not_arrived() {
+fn a_file_that_a_volume_does_not_take_is_refused_until_its_user_decides() {
     let mut project = Project::new();
     project.up(&[COPY]).unwrap();
-    project.has = vec![("data", Found::Directory)];
-    project.up(&[COPY]).unwrap();
-    assert!(
-        project.notes.starts_with("warning: ./data/file has not arrived") && project.notes.contains("x-shoal-send")
-    );
+    project.has = vec![("data", Found::Directory), ("file", Found::File)];
+    let refusal = project.up(&[COPY]).unwrap_err();
+    assert!(refusal.starts_with("./data/file cannot arrive"), "{refusal}");
+    let [mount, instead] = [1, 3].map(|nth| refusal.split('\'').nth(nth).unwrap());
+    let both = project.up(&[("copy", &format!("volumes: ['./data:/d', '{mount}']"))]).unwrap();
+    assert_eq!(both, ["copy /d=dir-data", "copy /d/file=sent"]);
+    assert!(!project.notes.contains("warning"), "{}", project.notes);
+    assert_eq!(project.up(&[("copy", &format!("volumes: [{instead}]"))]).unwrap(), ["copy /d=dir-data"]);
+}
+
+#[test]
+fn a_directory_in_a_copy_is_sent_by_itself_if_no_task_can_write_to_it() {
+    let (web, worker) = (("web", "volumes: ['.:/code', './dist:/code/dist:ro']"), ("worker", "volumes: ['.:/code']"));
+    let new = || Project { has: vec![("shop", Found::Directory), ("dist", Found::Directory)], ..Project::new() };
+    assert_eq!(new().up(&[web, worker]).unwrap()[1], "web /code/dist=copy-/content/dist");
+    let mut project = new();
+    assert_eq!(project.up(&[web]).unwrap(), ["web /code=copy-/content", "web /code/dist=sent"]);
+    project.has.pop();
+    assert!(project.up(&[web]).unwrap_err().contains("./dist does not exist"));
+    assert!(project.up(&[web, worker]).unwrap_err().contains("would lose its files"));
 }
 
 #[test]
