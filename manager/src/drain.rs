@@ -4,7 +4,7 @@ use shoal_common::{NodeId, node::Availability};
 use shoal_control::drain::{Stopped, commands, stopped};
 use shoal_proto::pb;
 use shoal_rt::clock;
-use shoal_state::{Node, Proposal, State};
+use shoal_state::{Node, Proposal, State, Task};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Manager, refusal::Refusal};
@@ -35,6 +35,13 @@ pub(crate) async fn stop_tasks(manager: &Manager, node: NodeId, stops: Stops) ->
         manager.consensus.propose(Proposal { by: None, at: clock::now(), request: None, command }).await?.1?;
     }
     Ok(tasks.into_iter().map(|it| pb::StoppedTask { id: it.task.id.0, name: it.task.name(), why: it.why }).collect())
+}
+
+/// The tasks of the node that start once, so that its leave would fail them. This needs no quorum, because a leave needs none.
+pub(crate) fn running_jobs(manager: &Manager, node: NodeId) -> Vec<String> {
+    let state = manager.consensus.state().borrow().clone();
+    let starts_once = |task: &Task| state.services.get(&task.service).is_some_and(|it| it.spec.starts_once());
+    state.tasks_of_node(node).filter(|task| task.is_live() && starts_once(task)).map(|task| task.name()).collect()
 }
 
 fn unmovable<'a>(state: &'a State, node: &Node) -> Vec<Stopped<'a>> {

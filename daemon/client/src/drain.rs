@@ -87,7 +87,7 @@ impl<'a> Drain<'a> {
                 break;
             }
             let mut blocked: BTreeMap<(u64, &str), Vec<&str>> = BTreeMap::new();
-            for task in left.iter().filter(|task| task.is_blocked) {
+            for task in left.iter().filter(|task| !task.reason.is_empty()) {
                 blocked.entry((task.service, &task.reason)).or_default().push(&task.name);
             }
             for ((service, why), tasks) in blocked {

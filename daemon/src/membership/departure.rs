@@ -17,33 +17,47 @@ const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a leaving host repeats its request while it still has tasks.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
+const GONE: pb::DepartureRequest = pb::DepartureRequest { gone: true, spares_jobs: false };
+
 /// Lets the managers move this host's tasks elsewhere before they end here, so that no connection goes to a stopped
 /// task. If no manager answers or there is no quorum, the host leaves anyway. Returns whether they have recorded that.
-pub(super) async fn depart(credentials: &Credentials, agent: &Agent) -> bool {
-    let reported = async |gone| {
+/// Without `force`, it fails and changes nothing while a job that starts once runs here.
+pub(super) async fn depart(credentials: &Credentials, agent: &Agent, force: bool) -> Result<bool, Status> {
+    let reported = async |request: pb::DepartureRequest| {
         let mut last = Status::unavailable("no manager is known");
         // Try each manager in turn: one that was just promoted or demoted may not run as a manager, and refuses the call.
         for (node, addr) in agent.managers() {
             let asked = async {
                 let channel = line(credentials, BTreeMap::from([(node, addr)])).await?;
-                DispatcherClient::new(channel).leave(pb::DepartureRequest { gone }).await
+                DispatcherClient::new(channel).leave(request).await
             };
             match tokio::time::timeout(DEPART_TIMEOUT, asked).await {
-                Ok(Ok(_)) => return Ok(()),
+                Ok(Ok(reply)) => return Ok(reply.into_inner().running_jobs),
                 Ok(Err(status)) => last = status,
                 Err(_) => last = Status::deadline_exceeded(format!("{node} does not answer")),
             }
         }
         Err(last)
     };
-    if let Err(status) = reported(false).await {
-        tracing::warn!(reported = status.message(), "could not tell any manager that this host is leaving");
-        return false;
+    match reported(pb::DepartureRequest { gone: false, spares_jobs: !force }).await {
+        Ok(jobs) if jobs.is_empty() => {}
+        Ok(jobs) => {
+            return Err(Status::failed_precondition(format!(
+                "this host runs {}, and a job without a restart policy starts only once. Let it finish (on a manager: shoal \
+                 node update --availability drain --wait {}), or leave with --force, which fails it",
+                jobs.join(", "),
+                credentials.current().node
+            )));
+        }
+        Err(status) => {
+            tracing::warn!(reported = status.message(), "could not tell any manager that this host is leaving");
+            return Ok(false);
+        }
     }
     let moved = async {
         // Each call also ends the tasks for which no other host has been found since.
         while tokio::time::timeout(ASK_AGAIN, agent.without_tasks()).await.is_err() {
-            let _ = reported(false).await;
+            let _ = reported(pb::DepartureRequest::default()).await;
         }
     };
     if tokio::time::timeout(MOVE_TIMEOUT, moved).await.is_err() {
@@ -52,7 +66,7 @@ pub(super) async fn depart(credentials: &Credentials, agent: &Agent) -> bool {
     let warn = |status: &Status| {
         tracing::warn!(reported = status.message(), "could not tell any manager that this host has left")
     };
-    reported(true).await.inspect_err(warn).is_ok()
+    Ok(reported(GONE).await.inspect_err(warn).is_ok())
 }
 
 /// Tells the managers that a host which runs nothing leaves. `manager` is an address at which one is known to answer.
@@ -64,7 +78,7 @@ pub(super) async fn withdraw(credentials: &Credentials, agent: &Agent, manager: 
             }
             None => line(credentials, agent.managers()).await?,
         };
-        DispatcherClient::new(channel).leave(pb::DepartureRequest { gone: true }).await
+        DispatcherClient::new(channel).leave(GONE).await
     };
     match tokio::time::timeout(DEPART_TIMEOUT, reported).await {
         Ok(Ok(_)) => {}

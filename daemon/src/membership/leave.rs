@@ -108,15 +108,26 @@ impl Cluster {
         {
             self.step_down(&manager, credentials).await;
         }
-        if let Some(present) = self.active.lock().await.as_mut() {
-            present.is_leaving = true;
-        }
+        self.set_leaving(true).await;
         // The others may have left in the meantime. Only a manager that has been demoted knows that another has the state.
         let own = self.handle.manager().ok().filter(|_| credentials.current().role == Role::Manager);
         let own = own.map(|manager| manager.consensus.state().borrow().clone());
         let is_last = own.as_ref().is_some_and(|state| state.managers().all(|it| it.id == identity.node));
         let is_demoted = own.is_none_or(|state| !state.is_manager(identity.node));
-        Ok(!is_alone && !is_last && depart(credentials, agent).await && is_demoted)
+        if is_alone || is_last {
+            return Ok(false);
+        }
+        let departed = depart(credentials, agent, force).await;
+        if departed.is_err() {
+            self.set_leaving(false).await;
+        }
+        Ok(departed? && is_demoted)
+    }
+
+    async fn set_leaving(&self, is_leaving: bool) {
+        if let Some(present) = self.active.lock().await.as_mut() {
+            present.is_leaving = is_leaving;
+        }
     }
 
     /// Demotes this manager before it leaves. A manager that just disappears stays a voter: with two managers, the other

@@ -1,18 +1,23 @@
 //! Why tasks are not as they should be, for lists. The reasons come from a decision on the service, and are not stored.
 
-use shoal_common::{ServiceId, TaskId, Timestamp, task::Slot};
+use shoal_common::{ServiceId, TaskId, Timestamp, node::Availability, task::Slot};
 use shoal_control::{Reason, explain, meets_constraints};
 use shoal_state::{Service, State, Task};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The reasons of the tasks that are unknown, or whose slots are blocked. A slot that goes on by itself has none.
+/// The reasons of the tasks that are unknown, that finish on a drained host, or whose slots are blocked. Other slots go on by
+/// themselves, and have none.
 pub(super) fn of(state: &State, service: ServiceId, now: Timestamp) -> BTreeMap<TaskId, Reason> {
     let Some(service) = state.services.get(&service).filter(|service| !is_at_rest(state, service)) else {
         return BTreeMap::new();
     };
     let is_unknown = |task: &TaskId| state.tasks.get(task).is_some_and(|task| state.silent_node(task).is_some());
+    let holds_up_drain = |task: &TaskId| {
+        let node = state.tasks.get(task).filter(|task| task.is_live()).and_then(|task| state.nodes.get(&task.node?));
+        service.spec.starts_once() && node.is_some_and(|node| node.availability == Availability::Drain)
+    };
     let mut reasons = explain(service, state, now);
-    reasons.retain(|task, reason| reason.is_blocked || is_unknown(task));
+    reasons.retain(|task, reason| reason.is_blocked || is_unknown(task) || holds_up_drain(task));
     reasons
 }
 

@@ -223,7 +223,11 @@ impl Dispatcher for Dispatch {
     async fn leave(&self, request: Request<pb::DepartureRequest>) -> Result<Response<pb::DepartureReply>, Status> {
         let manager = self.handle.manager()?;
         let node = peer::node(&request)?.node;
-        let gone = request.into_inner().gone;
+        let pb::DepartureRequest { gone, spares_jobs } = request.into_inner();
+        let running_jobs = if spares_jobs { drain::running_jobs(&manager, node) } else { Vec::new() };
+        if !running_jobs.is_empty() {
+            return Ok(Response::new(pb::DepartureReply { running_jobs }));
+        }
         if gone && is_half_a_member(&manager, node) {
             return forget(&manager, node).await;
         }
@@ -233,7 +237,7 @@ impl Dispatcher for Dispatch {
         if !gone {
             drain::stop_tasks(&manager, node, drain::Stops::Unmovable).await?;
         }
-        Ok(Response::new(pb::DepartureReply {}))
+        Ok(Response::new(pb::DepartureReply::default()))
     }
 
     async fn await_departure(
@@ -435,7 +439,7 @@ async fn forget(manager: &Manager, node: NodeId) -> Result<Response<pb::Departur
         // A proposal is repeated if its answer is lost. Without a request id, the second one would not find the node.
         propose_once(manager, command).await?;
     }
-    Ok(Response::new(pb::DepartureReply {}))
+    Ok(Response::new(pb::DepartureReply::default()))
 }
 
 /// Updates the node's description in the state. That also ends a restart that the node has announced.

@@ -47,6 +47,13 @@ fn through(lab: &Lab, stack: &str, fault: &[&str], repair: &[&str]) -> anyhow::R
     set_others("active")?;
     run(fault)?;
     reads("batch", "begin\nbegin\n")?;
+    if stack == "drained" {
+        let wait = ["node", "update", "--availability", "drain", "--wait", "--timeout", "2s", "w1"];
+        for said in [lab.shoal("m1", wait)?, lab.shoal("w1", ["leave"])?] {
+            let names_it = said.stderr.contains("drained_migrate.1") && said.stderr.contains("--force");
+            ensure!(!said.status.success() && names_it, "{said}");
+        }
+    }
     run(repair)?;
     fs::write(ledgers.join("go"), "")?;
     eventually("the migration is complete", SETTLE_TIMEOUT, || {
