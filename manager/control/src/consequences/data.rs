@@ -94,7 +94,7 @@ impl Loss<'_> {
 }
 
 /// Whether the spec still has the data, perhaps under another spelling, read-only or without a claim.
-fn is_mounted(claim: &Claim, data: &Data, spec: &ServiceSpec) -> bool {
+pub(super) fn is_mounted(claim: &Claim, data: &Data, spec: &ServiceSpec) -> bool {
     let is_it = |name: &str| {
         Path::new(name) == Path::new(&claim.source)
             || (data.storage.volume().is_some() && name == data.storage.as_str())
@@ -146,8 +146,8 @@ fn refusal(service: &Service, losses: &BTreeMap<String, Loss<'_>>, intent: &Inte
         format!("{}{slash}{subpath} on {}", data.storage.described(), data.host)
     };
     let places = Vec::from_iter(losses.values().map(place)).join(" and ");
-    let quoted = |it: &String| if it.contains(['{', ',', ' ', '[', ']', '#']) { format!("{it:?}") } else { it.clone() };
-    let key = format!("'x-shoal-gives-up: [{}]'", Vec::from_iter(losses.keys().map(quoted)).join(", "));
+    let key =
+        format!("'x-shoal-gives-up: [{}]'", Vec::from_iter(losses.keys().map(String::as_str).map(quoted)).join(", "));
     let label = format!("{}={}", GIVES_UP.key(), Vec::from_iter(losses.keys().map(String::as_str)).join(","));
     let why = match intent.rollback {
         Some(_) => format!(
@@ -160,6 +160,11 @@ fn refusal(service: &Service, losses: &BTreeMap<String, Loss<'_>>, intent: &Inte
         ),
     };
     Invalid::because("service", name, why)
+}
+
+/// A name or a path as an item of a YAML list.
+pub(super) fn quoted(item: &str) -> String {
+    if item.contains(['{', ',', ' ', '[', ']', '#']) { format!("{item:?}") } else { item.to_owned() }
 }
 
 fn replaced(spec: &ServiceSpec, mount: &Mount, has_had_it: bool, data: &Data) -> String {

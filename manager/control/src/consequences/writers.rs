@@ -4,13 +4,14 @@ use shoal_common::{
     Invalid, Name,
     service::{Mode, Mount},
     setting::GIVES_UP,
-    unnamed::TaskPath,
+    unnamed::{Holds, TaskPath},
 };
 use shoal_state::{Service, State, written_by_both};
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::Path};
 
 use super::{
     Consequences, Intent,
+    data::{self, quoted},
     stacks::is_counterpart,
     storage::{gained, is_running, name_of, written_by},
 };
@@ -61,6 +62,10 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, intent: &Intent
         let heirs = added.iter().filter(|new| new.replaces.contains(&old.id));
         found.warnings.extend(heirs.map(|new| taken_over(old, new, before, after)));
         found.refusals.extend(left_database(old, &added, before).filter(|_| was_in_file(old)));
+        if was_in_file(old) && !(intent.rollback.is_some() && before.deploy_has_failed(stack)) {
+            let kept = Vec::from_iter(after.services_of_stack(stack).filter(|it| is_in_file(it)));
+            found.refusals.extend(left_storage(stack, old, &added, &kept, before, intent));
+        }
         let is_mounted = |source: &str| {
             let wanted = after.services_of_stack(stack).filter(|it| is_in_file(it));
             wanted.flat_map(|it| it.spec.mounts()).any(|mount| mount.claimed_source() == Some(source))
@@ -94,6 +99,62 @@ fn left_database(old: &Service, added: &[&Service], before: &State) -> Option<In
          change nothing else in it. To go on without that data, add 'x-shoal-gives-up: [{path}]' to the new service"
     );
     Some(Invalid::because("service", &new.spec.name, why))
+}
+
+/// Refuses a new service that has the image of a dropped one, and would start without its named volume or its directory. That
+/// is one with a database, or one in whose place the new service mounts another. `kept` are the services of the file.
+fn left_storage(
+    stack: &Name,
+    old: &Service,
+    added: &[&Service],
+    kept: &[&Service],
+    before: &State,
+    intent: &Intent,
+) -> Option<Invalid> {
+    // A rename is judged like any other change of a service.
+    if added.iter().any(|new| new.renamed_from.contains(&old.id)) {
+        return None;
+    }
+    let name = &old.spec.name;
+    let (new, lost) = added.iter().filter(|new| is_same_program(new, old)).find_map(|new| {
+        let lost = BTreeSet::from_iter(before.claims_of_service(name).filter_map(|claim| {
+            let (data, source) = (claim.data.as_ref()?, claim.source.as_str());
+            let had = written_at(old, source)?;
+            let key = source.strip_prefix(stack.as_str()).and_then(|rest| rest.strip_prefix('_')).unwrap_or(source);
+            let is_settled = intent.unwritten_copies.contains(source)
+                || kept.iter().any(|it| written_at(it, source).is_some())
+                || added.iter().any(|it| data::is_mounted(claim, data, &it.spec))
+                || GIVES_UP.items(&new.spec.labels).any(|it| [source, key].map(Path::new).contains(&Path::new(it)));
+            let is_replaced = new.spec.mounts().any(|it| it.target == had.target && it.claimed_source().is_some());
+            (!is_settled && (is_replaced || has_database_at(old, source, before))).then_some(source)
+        }));
+        (!lost.is_empty()).then_some((new, lost))
+    })?;
+    let lost = Vec::from_iter(lost.into_iter().map(quoted)).join(", ");
+    let file = if intent.rollback.is_some() { " in the earlier file, and deploy that" } else { "" };
+    let why = format!(
+        "it would start without the data that {name} has in {lost}. If it replaces that service, mount the same data. If both \
+         shall run, deploy their files together. To go on without that data, add 'x-shoal-gives-up: [{lost}]' to the new \
+         service{file}"
+    );
+    Some(Invalid::because("service", &new.spec.name, why))
+}
+
+/// A built image has the name of its service, so only its digest outlasts a rename.
+fn is_same_program(a: &Service, b: &Service) -> bool {
+    let [x, y] = [a, b].map(|it| it.spec.container.image.split_once('@').map(|(_, digest)| digest));
+    a.spec.job.is_some() == b.spec.job.is_some() && (is_counterpart(a, b) || (x.is_some() && x == y))
+}
+
+fn written_at<'s>(service: &'s Service, source: &str) -> Option<&'s Mount> {
+    service.spec.mounts().find(|it| !it.read_only && it.claimed_source() == Some(source))
+}
+
+fn has_database_at(service: &Service, source: &str, state: &State) -> bool {
+    state.tasks_of_service(service.id).any(|task| {
+        let mut databases = task.mounts.iter().filter(|it| it.holds.is_some_and(Holds::is_database));
+        databases.any(|it| task.source_of(it).as_deref() == Some(source))
+    })
 }
 
 fn may_hold_data(mount: &Mount) -> bool {

@@ -217,3 +217,21 @@ fn after_a_down_only_the_data_that_a_service_has_had_last_counts() {
     with_share.container.mounts.push(own("another"));
     change(&mut lab, deploy(&[&with_share], false)).unwrap();
 }
+
+#[test]
+fn a_service_that_is_renamed_with_its_volume_does_not_start_empty() {
+    let at_data = |volume| Mount { target: "/data".to_owned(), ..own(volume) };
+    for prune in [false, true] {
+        let (mut lab, mut pg) = (lab(), writer("shop_pg", "postgres:17", at_data("shop_pgdata")));
+        up(&mut lab, &[&writer("shop_db", "postgres:16", at_data("shop_rows"))]);
+        has(&change(&mut lab, deploy(&[&pg], prune)).unwrap_err(), "'x-shoal-gives-up: [shop_rows]'");
+        GIVES_UP.add(&mut pg.labels, "rows");
+        change(&mut lab, deploy(&[&pg], prune)).unwrap();
+    }
+    for (holds, image, is_accepted) in
+        [(Holds::Database, "postgres", false), (Holds::Database, "mysql", true), (Holds::Files, "postgres", true)]
+    {
+        let said = change(&mut with_database(holds), deploy(&[&writer("shop_pg", image, own("elsewhere"))], true));
+        assert_eq!(said.is_ok(), is_accepted, "{said:?}");
+    }
+}
