@@ -63,9 +63,18 @@ impl Consequences {
             found.refusals.extend(schedules::ineffective(earlier, new, after));
             found.warnings.extend(schedules::weakened(earlier, new, before));
             data::check(earlier, new, [before, after], intent, &mut of_data);
-            let is_of_file = new.owner.as_ref().is_some_and(|it| deployed.contains(&it.stack));
-            of_data.refusals.extend(stacks::beside_database(earlier, new, before, is_of_file));
+            // A service that had no tasks begins to write to all of its data.
+            let starts = old.is_some_and(|old| storage::rests(&old.spec)) && !storage::rests(&new.spec);
+            let writer = earlier.filter(|_| !starts);
+            let is_deployed = new.owner.as_ref().is_some_and(|it| deployed.contains(&it.stack));
+            let is_in_file =
+                |it: &Service| stacks::is_recorded(it, after) || intent.omitted.contains(it.spec.name.as_str());
+            let is_of_file = |other: &Service| if starts { is_in_file(new) && is_in_file(other) } else { is_deployed };
+            of_data.refusals.extend(stacks::beside_database(writer, new, before, &is_of_file));
             of_data.refusals.extend(stacks::second_writer(earlier, new, before));
+            if starts {
+                of_data.refusals.extend(stacks::beside_twin(new, before, &is_in_file));
+            }
         }
         for row in before.networks.diff(&after.networks) {
             match sides(&row) {

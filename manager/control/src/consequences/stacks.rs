@@ -10,7 +10,7 @@ use shoal_common::{
 use shoal_state::{Service, State, Task};
 use std::{collections::BTreeSet, path::Path};
 
-use super::storage::{gained, is_running, is_same_place, name_of, written_by};
+use super::storage::{gained, is_running, is_same_place, name_of, rests, written_by};
 use crate::meets_constraints;
 
 /// Only what the service begins to write to is judged. `old` is that service before, also under another name.
@@ -37,7 +37,7 @@ pub(super) fn beside_database(
     old: Option<&Service>,
     new: &Service,
     before: &State,
-    is_of_file: bool,
+    is_of_file: &dyn Fn(&Service) -> bool,
 ) -> Option<Invalid> {
     let is_other = |task: &Task| {
         !task.status.state.is_terminal()
@@ -50,13 +50,14 @@ pub(super) fn beside_database(
         let theirs = databases.filter_map(|it| task.asked_at(&it.at)).find(|it| is_same_place(it, mount))?;
         task.node.filter(|node| reaches(new, *node, theirs, before))?;
         let (name, place, other) = (&task.service_name, name_of(mount)?, before.services.get(&task.service));
-        let looks_renamed = Path::new(&mount.target) == Path::new(&theirs.target) && !is_labelled(mount, new);
+        let is_shared = is_labelled(mount, new) || other.is_some_and(|other| is_labelled(theirs, other));
+        let looks_renamed = Path::new(&mount.target) == Path::new(&theirs.target) && !is_shared;
         let stacks = new.owner.as_ref().zip(other.and_then(|it| it.owner.as_ref()));
         let remedy = match (other, stacks.map(|(own, theirs)| own.stack == theirs.stack)) {
             (None, _) => looks_renamed.then(|| "repeat the command when that has stopped".to_owned()),
             (Some(other), Some(false)) => is_counterpart(new, other)
                 .then(|| "give each stack its own name or path, or mount it read-only".to_owned()),
-            (Some(_), Some(true)) if is_of_file => None,
+            (Some(other), Some(true)) if is_of_file(other) => None,
             (Some(_), _) => looks_renamed.then(|| {
                 format!(
                     "if it replaces that service, run 'shoal service rm {name}' first. If it starts no second server, mount it \
@@ -70,6 +71,41 @@ pub(super) fn beside_database(
     };
     let mut mounts = gained(old.map(|it| &it.spec), &new.spec).into_iter().filter(|_| new.spec.one_off_of().is_none());
     mounts.find_map(|mount| before.tasks.values().filter(|task| is_other(task)).find_map(|task| refusal(mount, task)))
+}
+
+/// Refuses the start of a service beside what looks like itself under another name, if the file has only one of the two. This
+/// also holds before a host has searched the data, as when both are started at once.
+pub(super) fn beside_twin(new: &Service, before: &State, is_in_file: &dyn Fn(&Service) -> bool) -> Option<Invalid> {
+    let is_twin = |other: &&Service| {
+        let (a, b) = (&new.spec.container, &other.spec.container);
+        is_in_file(new) != is_in_file(other)
+            && is_counterpart(new, other)
+            && (&a.entrypoint, &a.args) == (&b.entrypoint, &b.args)
+            && other.spec.one_off_of().is_none()
+            && !rests(&other.spec)
+            && is_running(other, before)
+    };
+    let mut twins = before.services_of_stack(&new.owner.as_ref()?.stack).filter(is_twin);
+    let (other, place) = twins.find_map(|other| {
+        let is_taken = |mount: &&Mount| {
+            let theirs = written_by(other, mount, before).filter(|it| !is_labelled(it, other));
+            !is_labelled(mount, new) && theirs.is_some_and(|it| may_meet(new, other, it, before))
+        };
+        Some((other, name_of(gained(None, &new.spec).into_iter().find(is_taken)?)?))
+    })?;
+    let (name, left_over) = (&other.spec.name, if is_in_file(new) { &other.spec.name } else { &new.spec.name });
+    let why = format!(
+        "it would write to {place} beside {name}, and the file no longer has {left_over}; run 'shoal service rm {left_over}'. \
+         If both shall run, give the service the label {}={place}",
+        SHARES.key()
+    );
+    Some(Invalid::because("service", &new.spec.name, why))
+}
+
+/// Whether the last deploy of its stack has the service.
+pub(super) fn is_recorded(service: &Service, state: &State) -> bool {
+    let deploys = service.owner.as_ref().and_then(|it| state.deploys.get(&it.stack));
+    deploys.is_some_and(|it| it.present.spec.services.iter().any(|it| it.spec.name == service.spec.name))
 }
 
 fn is_labelled(mount: &Mount, service: &Service) -> bool {

@@ -30,6 +30,11 @@ pub(super) fn is_running(service: &Service, state: &State) -> bool {
     spec.mode != Mode::Replicated { replicas: 0 } && !is_done
 }
 
+/// Whether the service is stopped, or scaled to 0.
+pub(super) fn rests(spec: &ServiceSpec) -> bool {
+    spec.mode == (Mode::Replicated { replicas: 0 }) || spec.is_stopped()
+}
+
 /// The writable mounts of `new` whose files `old` does not write to.
 pub(super) fn gained<'s>(old: Option<&ServiceSpec>, new: &'s ServiceSpec) -> Vec<&'s Mount> {
     let is_new = |mount: &&Mount| !old.into_iter().flat_map(written).any(|had| is_same_place(had, mount));

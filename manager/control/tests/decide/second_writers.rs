@@ -235,3 +235,34 @@ fn a_service_that_is_renamed_with_its_volume_does_not_start_empty() {
         assert_eq!(said.is_ok(), is_accepted, "{said:?}");
     }
 }
+
+fn scale(lab: &mut Lab, name: &str, replicas: u32) -> Result<String, String> {
+    let present = lab.service(id(lab, name));
+    let spec = Box::new(ServiceSpec { mode: Mode::Replicated { replicas }, ..present.spec.clone() });
+    let command = Command::UpdateService { service: present.id, version: present.version, spec, rollback: false };
+    let said = change(lab, command);
+    lab.settle_in_time();
+    said
+}
+
+#[test]
+fn a_left_over_service_does_not_start_beside_its_successor_but_those_of_one_file_do() {
+    let (mut lab, db) = (lab(), writer("shop_db", "postgres", own("rows")));
+    let mut pg = ServiceSpec { name: "shop_pg".parse().unwrap(), ..db.clone() };
+    up(&mut lab, &[&db]);
+    scale(&mut lab, "shop_db", 0).unwrap();
+    change(&mut lab, deploy(&[&pg], false)).unwrap();
+    has(&scale(&mut lab, "shop_db", 1).unwrap_err(), "'shoal service rm shop_db'");
+    SHARES.add(&mut pg.labels, "rows");
+    change(&mut lab, deploy(&[&pg], false)).unwrap();
+    scale(&mut lab, "shop_db", 1).unwrap();
+
+    let (db, mut other) = (writer("shop_db", "postgres", bind("/srv/pg", None)), spec("shop_other", 0));
+    other.container.mounts.clone_from(&db.container.mounts);
+    let mut lab = with_database(Holds::Database);
+    up(&mut lab, &[&db, &other]);
+    scale(&mut lab, "shop_other", 1).unwrap();
+    scale(&mut lab, "shop_other", 0).unwrap();
+    change(&mut lab, deploy(&[&db], false)).unwrap();
+    has(&scale(&mut lab, "shop_other", 1).unwrap_err(), "where shop_db runs a database");
+}
