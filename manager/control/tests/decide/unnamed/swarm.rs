@@ -2,11 +2,12 @@
 
 use shoal_common::{
     Level,
-    service::{EndpointMode, Mode},
+    service::{EndpointMode, Mode, UpdateState},
     setting::{DISPOSABLE, KEEP},
     unnamed::{Holds, SwarmSlot},
 };
 use shoal_control::image_refusals;
+use shoal_state::TaskChange;
 
 use super::*;
 
@@ -205,5 +206,18 @@ fn a_database_is_renamed_only_without_other_changes() {
         let refusals = Consequences::of(&before, &lab.state).refusals;
         let is_refused = refusals.iter().any(|it| it.reason.contains("'x-shoal-gives-up: [/data]'"));
         assert_eq!(is_refused, !args.is_empty() && !gives_up, "{refusals:?}");
+    }
+}
+
+#[test]
+fn a_kept_path_resumes_the_update_that_a_hidden_file_has_paused() {
+    for (key, expected) in [("note", UpdateState::Paused), (KEEP.key(), UpdateState::Updating)] {
+        let (mut lab, db, _) = written(Holds::Files, |_| {});
+        deploy(&mut lab, SWARM, |spec| spec.container.image = "new".to_owned());
+        let (version, why) = (lab.service(db).version, "hidden".to_owned());
+        let changes = vec![TaskChange::StepUpdate { service: db, version, to: UpdateState::Paused, why }];
+        lab.propose(Command::Orchestrate { changes }).unwrap();
+        lab.update(db, |spec| spec.labels.extend([(key.to_owned(), "/data".to_owned())]));
+        assert_eq!(lab.update_status(db).0, expected);
     }
 }

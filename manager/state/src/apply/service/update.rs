@@ -1,8 +1,9 @@
 //! Updates of services: when one begins, and the steps that it takes by itself.
 
 use shoal_common::{
-    Invalid, LogIndex, ServiceId, TaskId, Timestamp,
+    Invalid, Level, LogIndex, ServiceId, TaskId, Timestamp,
     service::{Milestone, ServiceSpec, UpdateState},
+    setting::KEEP,
     task::{DesiredState, TaskState},
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -53,8 +54,8 @@ impl State {
     }
 
     /// The update status after a user's change, or after an automatic rollback. A change that replaces no tasks starts
-    /// no update, but it resumes a paused one. A change of only the scale or the labels resumes nothing. A job has no
-    /// updates: it just runs again.
+    /// no update, but it resumes a paused one. A change of only the scale or the labels resumes nothing, unless it keeps
+    /// another path: the lack of that may have paused the update. A job has no updates: it just runs again.
     pub(in crate::apply) fn begun_update(
         &self,
         entry: Entry,
@@ -73,7 +74,11 @@ impl State {
         // A slot that has returned to its last good version may have no live task at the moment.
         let is_paused =
             self.level >= migration::KEEPS_VERSIONS && before.update.as_ref().is_some_and(|it| it.state.is_paused());
-        let begins = before.spec_version != now.spec_version || (!only_scales && (is_paused || is_old(now.id)));
+        let keeps_more = self.level >= Level::V0_5
+            && KEEP.paths(&now.spec.labels).any(|at| KEEP.paths(&before.spec.labels).all(|had| had != at));
+        let begins = before.spec_version != now.spec_version
+            || (is_paused && keeps_more)
+            || (!only_scales && (is_paused || is_old(now.id)));
         if !begins {
             return before.update.clone();
         }
