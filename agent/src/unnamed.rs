@@ -17,7 +17,7 @@ use shoal_runtime::{Keep, Runtime};
 use std::path::Path;
 
 use crate::containers;
-pub(crate) use aside::{is_disposable, remove_container};
+pub(crate) use aside::{container_with, is_disposable, keep_mounted, remove_container};
 
 /// The volumes without a name of a container, which belong to its slot.
 #[derive(Debug, Clone)]

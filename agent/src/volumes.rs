@@ -135,6 +135,10 @@ pub(crate) async fn remove(host: &Host, volume: &str, is_moved: bool) -> Result<
     if !users.is_empty() {
         return Err(Error::VolumeInUse { volume: volume.to_owned(), users: users.into_iter().collect() });
     }
+    // `down -v` asks for such a volume while its container is still being removed.
+    if let Some(id) = crate::unnamed::container_with(host.runtime(), volume) {
+        return Err(Error::VolumeInUse { volume: volume.to_owned(), users: vec![name(host, id)] });
+    }
     let found = host.runtime().volumes().await?.into_iter().find(|found| found.name == volume);
     for id in found.iter().flat_map(|found| &found.used_by).filter(|id| is_left_over(host, &assignment, id)) {
         host.kept_logs().keep(&assignment, id, false).await;

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use std::{fmt, str::FromStr};
 
 use crate::{
-    Invalid, Name,
+    Invalid, Name, WorkloadId,
     data::SlotName,
     label,
     name::Labels,
@@ -176,6 +176,11 @@ pub fn replica_of(volume: &VolumeName, service: &Name) -> Option<Slot> {
     let (path, digest) = rest.rsplit_once('-')?;
     let fits = digest.len() == DIGEST_DIGITS && !path.contains('.');
     number.parse().ok().filter(|_| fits).map(Slot::Replica)
+}
+
+/// Splits the name of a volume that a task has set aside into the name of its slot's volume and the id of its container.
+pub fn split_set_aside(volume: &str) -> Option<(&str, &str)> {
+    volume.rsplit_once('.').filter(|(_, container)| container.parse::<WorkloadId>().is_ok())
 }
 
 /// Whether the tasks with this container keep their volumes without a name, unless a deploy has decided otherwise. A host

@@ -117,6 +117,14 @@ fn with_id(dir: &Path, name: &str, about: AboutVolume) -> AboutVolume {
     }
 }
 
+pub(crate) fn remove_label(dir: &Path, known: &mut Volumes, name: &str, key: &str) -> Result<(), Error> {
+    let Some(mut about) = known.get(name).cloned() else { return Ok(()) };
+    about.labels.remove(key);
+    json::write(&dir.join(ABOUT).join(name), &about)?;
+    known.insert(name.to_owned(), about);
+    Ok(())
+}
+
 /// Gives each volume whose record can be read a new id.
 pub(crate) fn replace_ids(dir: &Path, known: &mut Volumes, ids: &[[VolumeInstanceId; 2]]) -> Result<(), Error> {
     for (name, about) in known {

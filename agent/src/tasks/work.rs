@@ -210,6 +210,9 @@ impl Tasks {
             if let Err(why) = volumes::check_data(&runtime, id, &mut config, &present).await {
                 return Outcome::Started(Err(Unstarted::other(why)));
             }
+            if let Err(error) = unnamed::keep_mounted(&runtime, &config).await {
+                return Outcome::Started(Err(Unstarted::other(chain(&error))));
+            }
             volumes::wait_until_free(&runtime, &config, &assignment, &wanted, &activity).await;
             if config.spec.needs_client() {
                 activity.set("waiting for its client");

@@ -1,6 +1,7 @@
 //! Removes a container without deleting what it has written to volumes that it alone has.
 //!
 //! Each such volume becomes an anonymous one, which a prune finds. A slot gets a new one with each task, so only its newest stays.
+//! A volume that a user mounts by its name becomes a named one, and stays.
 
 use shoal_common::{
     WorkloadId,
@@ -9,9 +10,9 @@ use shoal_common::{
     label::{self, ALL_PATHS, ANONYMOUS},
     name::Labels,
     setting::ONE_OFF,
-    unnamed::TaskPath,
+    unnamed::{TaskPath, split_set_aside},
 };
-use shoal_runtime::{Error, Keep, Runtime, Volumes};
+use shoal_runtime::{ContainerConfig, Error, Keep, MountSource, Runtime, Volumes};
 
 /// Whether the user has asked to remove the volumes of a standalone container with it.
 pub(crate) fn is_disposable(spec: &RunSpec) -> bool {
@@ -38,12 +39,34 @@ pub(crate) async fn remove_container(runtime: &Runtime, container: &str) -> Resu
     runtime.remove(container).await?;
     let known = runtime.known_volumes().borrow().clone();
     for volume in prefixes.iter().flat_map(|prefix| superseded(&known, prefix)) {
-        // A user may have mounted it, or its container is being removed too.
+        // Its container may be in the middle of its removal too.
         if let Err(error) = runtime.remove_volume(volume).await {
             tracing::debug!(volume, %error, "cannot remove an earlier volume of a slot");
         }
     }
     Ok(())
+}
+
+/// Turns each set-aside volume that this container mounts into a named one, so that no later task of its slot supersedes it.
+pub(crate) async fn keep_mounted(runtime: &Runtime, config: &ContainerConfig) -> Result<(), Error> {
+    for mount in &config.options.mounts {
+        let MountSource::Volume(name) = &mount.source else { continue };
+        let is_anonymous =
+            runtime.known_volumes().borrow().get(name).is_some_and(|about| about.labels.contains_key(ANONYMOUS));
+        if is_anonymous && split_set_aside(name).is_some() {
+            runtime.remove_volume_label(name, ANONYMOUS).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The container of a task whose removal may set a volume of this name aside.
+pub(crate) fn container_with<'v>(runtime: &Runtime, volume: &'v str) -> Option<&'v str> {
+    let (of_slot, container) = split_set_aside(volume)?;
+    let slot = slot_of(&runtime.labels(container, Labels::clone)?)?;
+    let mut own = runtime.writable_mounts(container).unnamed.into_iter().filter(|(_, kept)| kept.is_none());
+    own.any(|(path, _)| TaskPath::new(None, &path.to_string_lossy()).volume(&slot).as_str() == of_slot)
+        .then_some(container)
 }
 
 /// The slot of a task or of its sidecar. A user may give a standalone container the label of a sidecar, but not that of a service.

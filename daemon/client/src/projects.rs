@@ -1,7 +1,15 @@
 //! What Compose does with a whole project: it stops and starts services, and deletes their volumes.
 
 use futures::future::join_all;
-use shoal_common::{Invalid, Name, NodeId, label, service::ServiceSpec, setting::LAST_TASKS, unnamed::replica_of};
+use shoal_common::{
+    Invalid, Name, NodeId, WorkloadId,
+    data::SlotName,
+    label,
+    service::ServiceSpec,
+    setting::LAST_TASKS,
+    unnamed::{TaskPath, replica_of, split_set_aside},
+    writable::{Fate, MountKind},
+};
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -107,13 +115,16 @@ pub async fn volumes(
     // A volume that no task has written to has no claim.
     let mut tasks = tasks(client, "", "").await?;
     tasks.retain(|task| services.contains(&task.service_name) && !task.is_unknown);
+    let coming = yet_to_be_set_aside(client, &tasks).await?;
     let of_tasks = tasks.into_iter().map(|task| (task.node, task.node_name));
     let mut hosts = BTreeMap::from_iter(claims.iter().map(|it| (it.node, it.host.clone())).chain(of_tasks));
     let members = crate::nodes::list(client, &[]).await?;
     hosts.retain(|node, _| members.iter().any(|it| it.id == *node));
     // No slot claims the dump of a cache, and the next deploy would start with it.
     let is_of_slot = |volume: &pb::HostVolume| {
-        let mut pairs = services.iter().filter_map(|service| volume.name.parse().ok().zip(service.parse().ok()));
+        let set_aside = split_set_aside(&volume.name).filter(|_| volume.anonymous);
+        let name = set_aside.map_or(volume.name.as_str(), |(of_slot, _)| of_slot);
+        let mut pairs = services.iter().filter_map(|service| name.parse().ok().zip(service.parse().ok()));
         volume.labels.contains_key(label::UNNAMED) && pairs.any(|(name, service)| replica_of(&name, &service).is_some())
     };
     let is_meant = |volume: &&pb::HostVolume| {
@@ -132,7 +143,27 @@ pub async fn volumes(
             |it: &pb::HostVolume| HostVolume { node: NodeId(*node), host: host.clone(), name: it.name.clone() };
         all.extend(found.iter().filter(is_meant).map(volume));
     }
+    all.extend(coming);
     Ok(all)
+}
+
+/// The volumes that these tasks set aside when they end, if they have written to them.
+async fn yet_to_be_set_aside(client: &Client, tasks: &[pb::Task]) -> Result<Vec<HostVolume>, Status> {
+    let running = Vec::from_iter(tasks.iter().filter(|task| task.is_up() && task.is_wanted()));
+    let services = Vec::from_iter(BTreeSet::from_iter(running.iter().map(|task| task.service_name.clone())));
+    if services.is_empty() {
+        return Ok(Vec::new());
+    }
+    let mut mounts = client.control().list_mounts(pb::ListMountsRequest { services }).await?.into_inner().mounts;
+    let thrown_away = Fate::ThrownAway.to_string();
+    mounts.retain(|it| it.kind == MountKind::Unnamed.as_str() && it.source.is_empty() && it.fate == thrown_away);
+    let volume = |mount: &pb::TaskMount| {
+        let task = running.iter().find(|task| task.name == mount.slot && task.node_name == mount.host)?;
+        let at = mount.path.parse::<TaskPath>().ok().filter(|at| at.sidecar.is_none() && !at.is_scratch())?;
+        let name = format!("{}.{}", at.volume(&mount.slot.parse::<SlotName>().ok()?), WorkloadId(task.id));
+        Some(HostVolume { node: NodeId(task.node), host: task.node_name.clone(), name })
+    };
+    Ok(mounts.iter().filter_map(volume).collect())
 }
 
 /// Deletes a volume whose services have just been removed. Its host refuses that if anything else uses it.

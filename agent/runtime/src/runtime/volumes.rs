@@ -140,6 +140,15 @@ impl Runtime {
         .await
     }
 
+    /// Does nothing if there is no such volume.
+    pub async fn remove_volume_label(&self, name: &str, key: &'static str) -> Result<(), Error> {
+        let (this, name) = (self.clone(), name.to_owned());
+        blocking("change the labels of a volume", move || {
+            this.with_volumes(|known| volumes::remove_label(&this.volumes_dir(), known, &name, key))
+        })
+        .await
+    }
+
     /// Removes a volume and its content. Refused while a container mounts it, whether that runs or not.
     pub async fn remove_volume(&self, name: &str) -> Result<(), Error> {
         self.delete_volume(name, false).await

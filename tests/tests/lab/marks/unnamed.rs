@@ -112,8 +112,17 @@ fn stack_deploy_keeps_databases_lets_caches_and_replicas_move_and_asks_about_cod
             sh(lab, "w1", "shoal volume ls -q | grep -c shop_web | grep -x 2")
         })?;
         has_on_disk(lab, "w1", "pid", "3\n3\n")?;
+        sh(lab, "w1", "shoal run --rm -v $(shoal volume ls -q | grep shop_web.1):/d box sh -c 'echo mine >/d/pid'")?;
         sh(lab, "w1", "shoal volume prune -f")?;
-        has_on_disk(lab, "w1", "pid", "")?;
-        has_on_disk(lab, "w1", "PG_VERSION", "1\n1\n2\n2\n3\n3\n")
+        has_on_disk(lab, "w1", "pid", "mine\n")?;
+        has_on_disk(lab, "w1", "PG_VERSION", "1\n1\n2\n2\n3\n3\n")?;
+
+        m1("shoal service update --force shop_web")?;
+        eventually("both have reported", SETTLE_TIMEOUT, || {
+            m1("shoal stack data shop | grep -c shop_web | grep -x 2")
+        })?;
+        m1("shoal compose -f stack.yaml -p shop down -v")?;
+        has_on_disk(lab, "m1", "pid", "")?;
+        has_on_disk(lab, "w1", "pid", "mine\n")
     })
 }
