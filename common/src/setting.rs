@@ -84,6 +84,8 @@ pub struct Switch {
 }
 
 impl Switch {
+    const INFERRED: &str = "inferred";
+
     const fn by_presence(key: &'static str) -> Self {
         Self { key, needs_true: false }
     }
@@ -94,6 +96,15 @@ impl Switch {
 
     pub fn turn_on(self, labels: &mut Labels) {
         labels.insert(self.key.to_owned(), "true".to_owned());
+    }
+
+    /// Turns it on, and records that the managers have done so without seeing the whole file.
+    pub fn infer(self, labels: &mut Labels) {
+        labels.insert(self.key.to_owned(), Self::INFERRED.to_owned());
+    }
+
+    pub fn is_inferred(self, labels: &Labels) -> bool {
+        labels.get(self.key).is_some_and(|value| value == Self::INFERRED)
     }
 
     /// Leaves a value that the user has given.

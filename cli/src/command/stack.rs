@@ -13,7 +13,6 @@ mod quota;
 mod recorded;
 mod remove;
 mod request;
-mod together;
 mod up;
 
 pub(super) use compose::run as compose;
@@ -99,7 +98,6 @@ async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, F
     }
     let commit = history::commit(files.directory());
     let mut request = pb::DeployStackRequest { commit, prune: a.prune, keeps_unnamed: Some(false), ..request };
-    together::place(client, &mut request).await?;
     if a.resolve_image != "never" {
         let present = shoal_client::services::list(client, &[]).await?;
         pin(client, &mut request, &present, &|_| Resolve::of_flag(&a.resolve_image)).await?;

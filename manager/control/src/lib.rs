@@ -61,7 +61,7 @@ pub use orchestrator::{
     preparation::preparing,
 };
 pub use reaper::HISTORY_PER_SLOT;
-pub use scheduler::{check_spare_capacity, on_mount_points, sharing, uneven};
+pub use scheduler::{check_spare_capacity, on_mount_points, sharers, sharing, uneven};
 pub use slot_data::may_convert_any;
 pub use slot_state::{SlotState, slot_states};
 pub use slots::{completed_slots, excused_nodes, wanted_slots};

@@ -8,7 +8,7 @@ use shoal_common::{
     setting,
     user::Right,
 };
-use shoal_control::{Intent, Rollback, check_spare_capacity, sharing, uneven::steps};
+use shoal_control::{Intent, Rollback, check_spare_capacity, sharers, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
 use shoal_rt::clock;
 use shoal_state::{Command, Rejection, Reply, Service, State};
@@ -37,8 +37,9 @@ pub(super) async fn create(
     let make = |state: &CallerState| {
         let mut filled = asked.spec.clone();
         filled.iter_mut().for_each(|it| it.fill_defaults(|| None));
-        let spec = Box::new(spec(state, filled, manager.node, None)?);
-        let mut warnings = warnings(state, &spec, None);
+        let mut spec = Box::new(spec(state, filled, manager.node, None)?);
+        let of_sharers = sharers::label_service(&mut spec, state);
+        let mut warnings = [of_sharers, warnings(state, &spec, None)].concat();
         let has_consequences = spec.mounts().next().is_some()
             || state.whole().may_have_data(&spec)
             || spec.snapshots.interval().is_some()
@@ -85,12 +86,13 @@ pub(super) async fn update(
             it.check_fixed_addresses(asked.revision, || Some(present()), id_of)?;
         }
         completed.iter_mut().filter(|_| asked.rollback).for_each(drop_later_paths);
-        let spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
+        let mut spec = Box::new(spec(state, completed, manager.node, Some(&service.spec))?);
         let rollback = asked.rollback;
         if rollback && asked.revision == 0 {
             check_rollback(service, &spec)?;
         }
-        let mut warnings = warnings(state, &spec, Some(&service.spec));
+        let of_sharers = if rollback { Vec::new() } else { sharers::label_service(&mut spec, state) };
+        let mut warnings = [of_sharers, warnings(state, &spec, Some(&service.spec))].concat();
         let command = Command::UpdateService { service: service.id, version, spec, rollback };
         warnings.extend(consequences::check_with(state, caller, &command, &intent(&asked, service))?);
         Ok((command, warnings))

@@ -9,7 +9,7 @@ use shoal_common::{
     unnamed::UnnamedVolumes,
     user::Right,
 };
-use shoal_control::{Intent, Rollback};
+use shoal_control::{Intent, Rollback, sharers};
 use shoal_proto::{
     Call,
     convert::{network_spec, sent, service_spec},
@@ -53,7 +53,13 @@ pub(super) async fn deploy(
         let id_of = |name: &str| state.find_network(name, Some(manager.node)).map(|network| network.id);
         it.check_fixed_addresses(asked.revision, present, id_of)?;
     }
-    let spec = Box::new(spec(&state, asked, manager.node)?);
+    let mut spec = Box::new(spec(&state, asked, manager.node)?);
+    let of_sharers = match unnamed {
+        Some(UnnamedVolumes::Discard) => {
+            sharers::label_file(&mut Vec::from_iter(spec.services.iter_mut().map(|it| &mut it.spec)), &state)
+        }
+        Some(UnnamedVolumes::Keep) | None => Vec::new(),
+    };
     let own = || spec.services.iter().map(|service| &service.spec);
     limits::check_count(&state, own())?;
     needed.extend(own().flat_map(|spec| consequences::new_external_volumes(&state, spec)));
@@ -65,6 +71,7 @@ pub(super) async fn deploy(
     let mut warnings: Vec<String> = shared
         .chain(discarding.flat_map(|spec| shoal_diagnosis::mounts::of_discarding(&state, spec)))
         .chain(own().filter_map(DockerSocket::note))
+        .chain(of_sharers)
         .chain(of_snapshots)
         .chain(of_policies)
         .chain(of_names)

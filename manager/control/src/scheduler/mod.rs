@@ -6,6 +6,7 @@ pub(crate) mod data;
 pub(crate) mod filter;
 pub(crate) mod resting;
 pub(crate) mod sentence;
+pub mod sharers;
 mod shares;
 mod sharing;
 mod spare;

@@ -17,7 +17,7 @@ use std::{
     path::Path,
 };
 
-use super::filter;
+use super::{filter, sharers};
 
 /// Services that have to run on one host, because each shares storage with another, or among its replicas.
 #[derive(Debug)]
@@ -88,7 +88,8 @@ impl<'s> Group<'s> {
         members.sort_by_key(|it| it.id);
         let shares_itself = replicas(&service.spec) > 1 && local_mounts(&service.spec, state).any(|it| overlap(it, it));
         let is_tied = (members.len() > 1 || shares_itself) && members.iter().any(|it| labelled.contains(&it.id));
-        is_tied.then_some(Self { members, state })
+        let is_asked = members.iter().any(|it| labelled.contains(&it.id) && !ONE_HOST.is_inferred(&it.spec.labels));
+        (is_tied && (is_asked || sharers::may_be_tied(&members, state))).then_some(Self { members, state })
     }
 
     /// A service with a single task, which needs all its volumes on one host.

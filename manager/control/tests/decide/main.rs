@@ -31,6 +31,7 @@ mod scheduler;
 mod schedules;
 mod second_writers;
 mod seeded;
+mod sharers;
 mod sidecars;
 mod silence;
 mod slot_state;

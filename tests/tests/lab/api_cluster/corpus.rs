@@ -154,6 +154,10 @@ fn specs(lab: &Lab) -> anyhow::Result<Value> {
             let name = attachment["Target"].as_str().and_then(|id| networks.get(id));
             attachment["Target"] = name.copied().unwrap_or("host").into();
         }
+        // Which services get this label depends on the order in which Docker sends them.
+        if let Some(labels) = spec["Labels"].as_object_mut() {
+            labels.remove("shoal.one-host");
+        }
         spec["Schedule"] = service["Schedule"].take();
         all.insert(spec["Name"].as_str().context("a name")?.to_owned(), spec);
     }
