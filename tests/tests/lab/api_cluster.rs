@@ -16,7 +16,7 @@ const SOCKET: &str = "/run/shoal/api/docker.sock";
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Has m1 serve Docker's API, with writes.
-fn serve(lab: &Lab) -> anyhow::Result<()> {
+pub(super) fn serve(lab: &Lab) -> anyhow::Result<()> {
     let settings = format!("docker-api = \"unix://{SOCKET}\"\ndocker-api-write = true\n");
     fs::write(lab.dir("m1")?.join("daemon.toml"), settings)?;
     lab.lab(["stop", "m1"])?.success()?;
@@ -29,13 +29,13 @@ fn serve(lab: &Lab) -> anyhow::Result<()> {
 }
 
 /// `deploy/deps.sh` unpacks it unless the machine has Docker. Another one may come first in `PATH`.
-fn debians_docker() -> anyhow::Result<String> {
+pub(super) fn debians_docker() -> anyhow::Result<String> {
     let unpacked = target_dir()?.join("docker/usr/bin/docker");
     Ok(if unpacked.exists() { unpacked.display().to_string() } else { "docker".to_owned() })
 }
 
 /// Runs a line of the shell on m1, in that host's directory, where clients also keep their settings.
-fn sh(lab: &Lab, line: &str) -> anyhow::Result<Output> {
+pub(super) fn sh(lab: &Lab, line: &str) -> anyhow::Result<Output> {
     let (dir, shoal) = (lab.dir("m1")?.display().to_string(), built()?.display().to_string());
     let variables = format!("HOME='{dir}' DOCKER_HOST=unix://{SOCKET}");
     lab.exec("m1", ["sh", "-c", &format!("cd '{dir}'; export {variables}; shoal() {{ '{shoal}' \"$@\"; }}; {line}")])

@@ -102,6 +102,7 @@ fn records_and_answers_tell_the_truth_and_nothing_of_others() -> anyhow::Result<
         the_audit_has_the_caller_and_limits_refusals,
         no_error_quotes_a_variable,
         a_refusal_names_nothing_of_another_stack,
+        a_second_writer_is_refused_and_learns_nothing_of_the_first,
         unfinished_requests_do_not_stop_the_metrics,
     ])
 }
@@ -351,6 +352,34 @@ fn a_refusal_names_nothing_of_another_stack(teams: &Teams<'_>) -> anyhow::Result
     let mistyped = teams.refuses("service inspect bank_hiden", "no service")?;
     ensure!(!by_id.contains("bank") && !mistyped.contains("bank_hidden"), "{by_id}{mistyped}");
     Ok(())
+}
+
+fn a_second_writer_is_refused_and_learns_nothing_of_the_first(teams: &Teams<'_>) -> anyhow::Result<()> {
+    let dir = teams.lab.dir("m1")?.join("tables");
+    let file = |labels: &str, mount: &str| {
+        let deploy = format!("deploy: {{labels: [{labels}], update_config: {{monitor: 0s}}}}");
+        format!("services: {{db: {{image: page, command: idle, volumes: [{mount}], {deploy}}}}}")
+    };
+    let plain = format!("'{}:/d'", dir.display());
+    teams.sh(&format!("mkdir tables {CANARY} && echo 15 >tables/PG_VERSION"))?.success()?;
+    teams.write("vault.yml", &file("", &format!("{plain}, '{}:/{CANARY}'", dir.with_file_name(CANARY).display())))?;
+    teams.root("stack deploy -c vault.yml vault")?;
+    teams.root("user create cleo --grant deploy:stage --grant mounts:stage --no-invitation")?;
+    teams.root("token create --user cleo --ttl 1h > cleo.token")?;
+    let local = format!("{{type: bind, source: '{}', target: /d, bind: {{x-shoal-data: local}}}}", dir.display());
+    for own in [file("", &plain), file("", &local), file(&format!("'x-shoal-shares={}'", dir.display()), &plain)] {
+        teams.write("stage.yml", &own)?;
+        eventually("the host has found the database", SETTLE_TIMEOUT, || {
+            has(&teams.user("cleo", "stack deploy --dry-run -c stage.yml stage")?.stderr, "runs a database")
+        })?;
+        let said = teams.user("cleo", "stack deploy -c stage.yml stage")?.failure(2)?;
+        has(&said, "give each stack its own name or path")?;
+        // Without the grant for mounts, she does not learn that the directory is in use.
+        let denied = teams.refuses("stack deploy -c stage.yml shop_stage", "mounts")?;
+        ensure!(!denied.contains("database"), "{denied}");
+        ensure!([&said, &denied].iter().all(|it| !it.contains("vault") && !it.contains(CANARY)), "{said}{denied}");
+    }
+    teams.root("stack rm vault").map(drop)
 }
 
 fn unfinished_requests_do_not_stop_the_metrics(teams: &Teams<'_>) -> anyhow::Result<()> {

@@ -6,6 +6,7 @@ use shoal_tests::{Lab, Shape, Storage, built, eventually, in_lab};
 use std::{fs, path::Path};
 
 use super::{SETTLE_TIMEOUT, SHAPE, destroy, sh};
+use crate::lab::api_cluster;
 
 /// The services, each with its port and its mounts.
 const DATABASES: [(&str, u16, &str); 3] = [
@@ -20,6 +21,20 @@ rows = db.cursor()
 rows.execute(sys.argv[2])
 db.commit()
 print(rows.fetchone()[0])";
+
+const FILL: &str = "create table book as select generate_series(1, 1000); select count(*) from book";
+const COUNT: &str = "select count(*) from book";
+
+const FOR_DOCKER: &str = "
+version: '3.9'
+x-usual: &usual
+  image: postgres:17
+  environment: [POSTGRES_PASSWORD=p, R=$R]
+services:
+  bare: {<<: *usual, ports: ['${BARE:-5006}:5432']}
+  named: {<<: *usual, ports: ['${NAMED:-5007}:5432'], volumes: ['rows:/var/lib/postgresql/data']}
+volumes: {rows: {name: rows-of-all}}
+";
 
 /// Also writes the client.
 fn upload_image(lab: &Lab, program: &Path) -> anyhow::Result<()> {
@@ -55,7 +70,7 @@ impl<'a> Shop<'a> {
         upload_image(lab, program)?;
         set("pause")?;
         shop.up(program, 1, "")?;
-        shop.ask("create table book as select generate_series(1, 1000); select count(*) from book")?;
+        shop.ask(FILL)?;
         set("active")?;
         Ok(shop)
     }
@@ -95,16 +110,71 @@ impl<'a> Shop<'a> {
         fs::write(self.lab.dir("m1")?.join("stack.yaml"), file)?;
         sh("R=1 shoal stack deploy -c stack.yaml old")?;
         sh("shoal service create --name own -p 5005:5432 -e POSTGRES_PASSWORD=p --update-monitor 0s postgres:17")?;
-        self.ask_each(&databases, "create table book as select generate_series(1, 1000); select count(*) from book")?;
+        self.ask_each(&databases, FILL)?;
         sh("R=2 shoal stack deploy -c stack.yaml old && shoal service update --env-add R=2 own")?;
-        self.ask_each(&databases, "select count(*) from book").context("after an update")?;
+        self.ask_each(&databases, COUNT).context("after an update")?;
         sh("for it in old_db own; do shoal exec $it.1 sh -c 'kill -QUIT 1'; done; true")?;
-        self.ask_each(&databases, "select count(*) from book").context("after a crash")
+        self.ask_each(&databases, COUNT).context("after a crash")
+    }
+
+    fn outlives_an_update_a_crash_and_a_second_stack_under_docker(&self) -> anyhow::Result<()> {
+        let (databases, docker) = ([("moby_bare", 5006, ""), ("moby_named", 5007, "")], api_cluster::debians_docker()?);
+        fs::write(self.lab.dir("m1")?.join("docker.yaml"), FOR_DOCKER)?;
+        let deploy = |variables: &str, stack: &str| {
+            let line = format!("{variables} '{docker}' stack deploy --resolve-image never -c docker.yaml {stack}");
+            api_cluster::sh(self.lab, &line)
+        };
+        deploy("R=1", "moby")?.success()?;
+        self.ask_each(&databases, FILL)?;
+        deploy("R=2", "moby")?.success()?;
+        let each = "for it in moby_bare moby_named; do";
+        eventually("the new tasks run", SETTLE_TIMEOUT, || {
+            sh(self.lab, "m1", &format!("{each} shoal exec $it.1 sh -c 'test $R = 2' || exit; done"))
+        })?;
+        self.ask_each(&databases, COUNT).context("after an update")?;
+        let said = deploy("R=2 BARE=5008 NAMED=5009", "copy")?.failure(1)?;
+        ensure!(said.contains("would write to") && said.contains("moby_named"), "{said}");
+        sh(self.lab, "m1", &format!("{each} shoal exec $it.1 sh -c 'kill -QUIT 1'; done; true"))?;
+        self.ask_each(&databases, COUNT).context("after a crash")
+    }
+
+    /// The pipeline always passes `--prune`.
+    fn outlives_the_pipeline_of(&self, client: &Path) -> anyhow::Result<()> {
+        let home = self.lab.dir("m1")?;
+        for (stack, port, command, flag) in
+            [("piped", 5011, "up --prune -p piped", "-f"), ("pushed", 5013, "stack deploy --prune pushed", "-c")]
+        {
+            let databases = [("bare", port, ""), ("named", port + 1, "")];
+            fs::write(home.join("prod.yaml"), format!("volumes: {{rows: {{name: {stack}-prod}}}}\n"))?;
+            let deploy = |suffix: &str, release: u32, files: &[&str]| {
+                let service = |name: &str, port: u16, mounts: &str| {
+                    format!(
+                        "  {name}{suffix}: {{image: 'postgres:17', environment: [POSTGRES_PASSWORD=p, R={release}], \
+                         ports: ['{port}:5432'], volumes: [{mounts}], deploy: {{update_config: {{monitor: 0s}}}}}}\n"
+                    )
+                };
+                let all = [service("bare", port, ""), service("named", port + 1, "'rows:/var/lib/postgresql/data'")];
+                fs::write(home.join("base.yaml"), format!("services:\n{}volumes: {{rows: }}\n", all.concat()))?;
+                let files = String::from_iter(files.iter().map(|file| format!(" {flag} {file}")));
+                sh(self.lab, "m1", &format!("'{}' {command}{files}", client.display()))
+            };
+            let both = ["base.yaml", "prod.yaml"];
+            deploy("", 1, &both)?;
+            self.ask_each(&databases, FILL)?;
+            for (suffix, after) in [("", "an update"), ("2", "a rename")] {
+                deploy(suffix, 2, &both)?;
+                self.ask_each(&databases, COUNT).with_context(|| format!("{stack} after {after}"))?;
+            }
+            let Err(refusal) = deploy("2", 2, &both[..1]) else { anyhow::bail!("{stack} has got another volume") };
+            ensure!(format!("{refusal:#}").contains(&format!("{stack}-prod")), "{refusal:#}");
+            self.ask_each(&databases, COUNT).with_context(|| format!("{stack} after a forgotten file"))?;
+        }
+        Ok(())
     }
 
     fn outlives_a_release_a_reboot_and_its_host(&self) -> anyhow::Result<()> {
         let (lab, new) = (self.lab, built()?);
-        let has_rows = |after: &'static str| self.ask("select count(*) from book").context(after);
+        let has_rows = |after: &'static str| self.ask(COUNT).context(after);
         let shoal = |line: &str| sh(lab, "m1", &format!("'{}' {line}", new.display()));
         shoal(&format!("snapshot setup {} --env-file keys", self.storage.url()))?;
         self.up(&new, 2, "x-shoal-snapshots: {every: 1h}")?;
@@ -165,7 +235,7 @@ fn stack_deploy_loses_no_acknowledged_row_and_cuts_off_no_import() -> anyhow::Re
         sh("shoal service update --force --update-order stop-first shop_named")?;
         for port in [5001, 5002] {
             let acknowledged = fs::read_to_string(lab.dir("m1")?.join(port.to_string()))?.lines().count();
-            let stored: usize = ask(port, "select count(*) from book")?.trim().parse()?;
+            let stored: usize = ask(port, COUNT)?.trim().parse()?;
             ensure!(stored >= acknowledged, "port {port} has {stored} of {acknowledged} rows");
         }
         Ok(())
@@ -173,9 +243,12 @@ fn stack_deploy_loses_no_acknowledged_row_and_cuts_off_no_import() -> anyhow::Re
 }
 
 #[test]
-fn a_database_without_a_volume_keeps_its_rows_under_stack_deploy_and_service_create() -> anyhow::Result<()> {
+fn a_database_without_a_volume_keeps_its_rows_under_stack_deploy_service_create_and_docker() -> anyhow::Result<()> {
     in_lab(SHAPE, |lab| {
-        Shop::open(lab, &DATABASES[..1], &built()?)?.outlives_an_update_and_a_crash_under_swarms_commands()
+        api_cluster::serve(lab)?;
+        let shop = Shop::open(lab, &DATABASES[..1], &built()?)?;
+        shop.outlives_an_update_and_a_crash_under_swarms_commands()?;
+        shop.outlives_an_update_a_crash_and_a_second_stack_under_docker()
     })
 }
 
@@ -194,10 +267,11 @@ fn a_database_without_a_volume_that_the_last_release_has_deployed_keeps_its_rows
                 eventually("a replacement", SETTLE_TIMEOUT, || {
                     sh(&lab, "m1", &format!("'{}' service update --force shop_bare", new.display()))
                 })?;
-                shop.ask("select count(*) from book").context("during the upgrade")?;
+                shop.ask(COUNT).context("during the upgrade")?;
             }
         }
-        shop.outlives_a_release_a_reboot_and_its_host()
+        shop.outlives_a_release_a_reboot_and_its_host()?;
+        shop.outlives_the_pipeline_of(old.as_ref())
     };
     upgraded().inspect_err(|_| lab.print_logs())?;
     lab.down()

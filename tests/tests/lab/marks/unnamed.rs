@@ -123,6 +123,46 @@ fn stack_deploy_keeps_databases_lets_caches_and_replicas_move_and_asks_about_cod
         })?;
         m1("shoal compose -f stack.yaml -p shop down -v")?;
         has_on_disk(lab, "m1", "pid", "")?;
-        has_on_disk(lab, "w1", "pid", "mine\n")
+        has_on_disk(lab, "w1", "pid", "mine\n")?;
+        sqlite_keeps_its_rows_through_an_update_a_crash_and_a_drain(lab)
     })
+}
+
+/// Only m1 is active at first.
+fn sqlite_keeps_its_rows_through_an_update_a_crash_and_a_drain(lab: &Lab) -> anyhow::Result<()> {
+    const WORK: &str = "until test -e /crash; do sleep 0.1; done; sleep 1; exit 1";
+    let m1 = |line: &str| sh(lab, "m1", line);
+    m1("mkdir root && tar -xf box.tar -C root && \
+        cp -L --parents /usr/bin/sqlite3 $(ldd /usr/bin/sqlite3 | grep -o '/[^ ]*') root && tar -cf sqlite.tar -C root .")?;
+    lab.hosts().try_for_each(|host| sh(lab, host, "shoal image import -c 'VOLUME /d' sqlite.tar sqlite").map(drop))?;
+    let keys = "environment: [R=$R], stop_grace_period: 0s, deploy: {update_config: {monitor: 0s}}";
+    let file = format!("services:\n  db:\n    {{image: sqlite, command: [sh, -c, '{WORK}'], {keys}}}\n");
+    std::fs::write(lab.dir("m1")?.join("book.yaml"), file)?;
+    let deploy = "shoal stack deploy -c book.yaml --resolve-image never book";
+    m1(&format!(
+        "R=1 {deploy} && shoal service create --name diary --update-monitor 0s --stop-grace-period 0s --no-resolve-image \
+         sqlite sh -c '{WORK}'"
+    ))?;
+    let tasks = ["book_db.1", "diary.1"];
+    let ask = |task: &str, query: &str| m1(&format!("shoal exec {task} /usr/bin/sqlite3 /d/rows.db '{query}'"));
+    tasks.iter().try_for_each(|task| ask(task, "create table book(n)").map(drop))?;
+    let faults = [
+        format!("R=2 {deploy} && shoal service update --env-add R=2 diary"),
+        "for it in book_db.1 diary.1; do shoal exec $it touch /crash || exit; done".to_owned(),
+        "shoal node update --availability active w1 && shoal node update --availability drain --move-data m1"
+            .to_owned(),
+    ];
+    for (rows, fault) in (1_u32..).zip(faults) {
+        tasks.iter().try_for_each(|task| ask(task, "insert into book values (1)").map(drop))?;
+        m1(&fault)?;
+        for task in tasks {
+            eventually(&format!("{task} has its rows after {fault}"), SETTLE_TIMEOUT, || {
+                m1(&format!("shoal exec {task} sh -c 'test ! -e /crash -a -e /d/rows.db'"))?;
+                let found = ask(task, "select count(*) from book")?;
+                ensure!(found == format!("{rows}\n"), "{found}");
+                Ok(())
+            })?;
+        }
+    }
+    Ok(())
 }
