@@ -12,6 +12,7 @@ use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
 use std::{collections::BTreeSet, time::Duration};
 use tokio::sync::watch;
+use tonic::{Code, Status};
 
 use super::project::Project;
 use crate::{
@@ -232,8 +233,17 @@ async fn restart_each(
     grace: Option<Duration>,
     patience: Duration,
 ) -> Result<(), Failure> {
+    let too_old = |status: Status| match status.code() == Code::Unimplemented
+        || status.message().contains("feature level")
+    {
+        true => Failure::usage(format!(
+            "a restart keeps its containers once all hosts are upgraded; until then, 'shoal service update --force {service}' \
+             replaces them"
+        )),
+        false => status.into(),
+    };
     for task in restart::in_order(tasks) {
-        restart::task(client, &task, grace, patience).await?.map_err(|why| {
+        restart::task(client, &task, grace, patience).await.map_err(too_old)?.map_err(|why| {
             let advice = format!("the restart of {service} ends here; see 'shoal service ps {service}'");
             Failure::new(Exit::NotConverged, format!("{why}; {advice}"))
         })?;
