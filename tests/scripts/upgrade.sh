@@ -34,4 +34,4 @@ build_program --quiet --example upgrade
 # Only a release with `up` can deploy the database.
 ! "$old" up --help >/dev/null 2>&1 ||
     SHOAL_TEST_RELEASE=$(realpath "$old") SHOAL_TEST_PROGRAM=$(realpath "${2:-$built/shoal}") \
-        in_build test --quiet --test it -- --ignored lab::marks::postgres
+        in_build test --quiet --test it -- --ignored lab::marks::postgres lab::project_files

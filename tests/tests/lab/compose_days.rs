@@ -32,6 +32,18 @@ impl<'l> Project<'l> {
         Ok(())
     }
 
+    /// Adds a line to the keys of a service that is written as a block.
+    pub(super) fn add(&self, service: &str, line: &str) -> anyhow::Result<()> {
+        self.edit(&format!("  {service}:\n"), &format!("  {service}:\n    {line}\n"))
+    }
+
+    pub(super) fn edit(&self, old: &str, new: &str) -> anyhow::Result<()> {
+        let path = self.dir.join("compose.yaml");
+        let text = fs::read_to_string(&path)?;
+        ensure!(text.contains(old), "{old} is not in {text}");
+        Ok(fs::write(path, text.replace(old, new))?)
+    }
+
     fn worker_ends(&self, command: &str, timeout: Duration) -> anyhow::Result<()> {
         eventually(&format!("{command} ends"), timeout, || self.lab.exec("w1", ["pgrep", "-f", command])?.failure(1))?;
         Ok(())
@@ -64,8 +76,11 @@ fn edits_reach_a_writable_directory_and_no_write_of_a_task_is_lost() -> anyhow::
         project.says("shoal compose exec -T front cat /static/css /static/made", "1 task")?;
 
         let read = format!("{web} sh -c 'cd /code; cat code both own /conf /run/secrets/key; echo $MODE'");
-        let said = project.run(&format!("cp -r . ../second; {}; WORD=w shoal up 2>&1", edit("2", all)))?.success()?;
+        let said = project.run(&format!("cp -r . ../second; {}; WORD=w shoal up", edit("2", all)))?.failure(2)?;
         ensure!(said.contains(r#"a task has written "/code/both""#), "{said}");
+        project.says(&read, "1 task task 1 1 live")?;
+        project.add("web", said.rsplit('\'').nth(1).unwrap_or_default())?;
+        project.run("WORD=w shoal up")?.success()?;
         project.says(&read, "2 task task 2 2 live")?;
 
         // A restart keeps the container, and takes nothing from a checkout that still has the old secret.
@@ -92,12 +107,11 @@ fn edits_reach_a_writable_directory_and_no_write_of_a_task_is_lost() -> anyhow::
         ensure!(said.contains("volume shop_slot-1 removed") && !said.contains("copy"), "{said}");
         // The program has run on this machine too.
         project
-            .run("cd app; mkdir __pycache__; touch manage.py db.sqlite3 db.sqlite3-wal __pycache__/a.pyc")?
+            .run("cd app; mkdir __pycache__; sqlite3 db.sqlite3 'create table t(n)'; touch manage.py db.sqlite3-wal __pycache__/a.pyc")?
             .success()?;
         let said = project.run("WORD=w shoal up 2>&1")?.success()?;
-        ensure!(said.contains("./app/db.sqlite3 looks like a database"), "{said}");
+        ensure!(said.contains("untracked database: ./app/db.sqlite3"), "{said}");
         project.says(&format!("{web} ls /code"), "both code manage.py own static")?;
-        ensure!(said.contains(r#"a task has written "/code/both""#), "{said}");
         project.says(&read, "3 task task 2 2 live")
     })
 }
