@@ -4,6 +4,7 @@
 //! Each rule of this release that changes something that runs adds its notices to [`of_cluster`]. The next release removes them.
 
 mod databases;
+mod files;
 mod jobs;
 pub(super) mod unnamed;
 
@@ -72,6 +73,7 @@ pub(super) fn of_cluster(Answers { services, mounts }: &Answers) -> Vec<Notice> 
         .chain(jobs::notice(services))
         .chain(databases::notice(services))
         .chain(unnamed::notices(services, mounts))
+        .chain(files::notices(services))
         .collect()
 }
 
