@@ -3,8 +3,8 @@
 These laws must hold:
 
 - Whatever a command displaces is set aside, or equals a commit.
-- A task's file stays in place until somebody sends it. No command removes an ignored file, or one that a task made.
-- After status 0, each changed file has arrived or was named.
+- A task's file stays in place until somebody sends it, or a rollback or a restore sets it aside.
+- After status 0, each changed file has arrived. An `up` that is refused changes nothing.
 - A repeated `up`, or a start of a task, changes nothing.
 - A server's clone gets the same writes, and checks out each release. If Git can do that, the tracked files are equal.
 - `sqlite3` finds each acknowledged row in place.
@@ -72,8 +72,6 @@ class Expected:
     # For each path, the content that has last arrived, and the content that a task has last written.
     arrived: dict[str, bytes] = field(default_factory=dict)
     written: dict[str, bytes] = field(default_factory=dict)
-    # The paths that no command may remove.
-    kept: set[str] = field(default_factory=set)
 
 
 class History:
@@ -84,6 +82,7 @@ class History:
         self.expected = Expected()
         self.committed: set[bytes] = set()
         self.sent: set[bytes] = set()
+        self.removed_by_user: set[bytes] = set()
         # The paths that a task has changed in any way, and those among them that it has made or removed.
         self.touched: set[str] = set()
         self.made_or_removed: set[str] = set()
@@ -139,9 +138,9 @@ class History:
     def in_task(self, *words: str) -> None:
         shoal("compose", "exec", "-T", "web", *words, cwd=self.checkout)
 
-    def task_write(self) -> None:
-        path = self.random.choice(TRACKED + IGNORED + UNTRACKED)
-        content = self.new("task") if self.random.random() < 0.8 else None
+    def task_write(self, path: str = "", removes: bool = False) -> None:
+        path = path or self.random.choice(TRACKED + IGNORED + UNTRACKED)
+        content = self.new("task") if not removes and self.random.random() < 0.8 else None
         print(f"task: {path} = {content}")
         self.touched.add(path)
         if content is None or path not in self.live():
@@ -149,10 +148,7 @@ class History:
         if content is None:
             self.in_task("rm", "-f", path)
             self.expected.written.pop(path, None)
-            self.expected.kept.discard(path)
         else:
-            if path not in TRACKED and path not in self.expected.arrived:
-                self.expected.kept.add(path)
             self.in_task("sh", "-c", f"mkdir -p {Path(path).parent}; printf {content.decode()} >{path}")
             self.expected.written[path] = content
         write(self.server / path, content)
@@ -185,30 +181,46 @@ class History:
             run("tar", "xf", "release.tar", cwd=self.root)
         else:
             git(self.checkout, "pull", "--ff-only")
-        release = Release(head, files(self.checkout))
+        unsent = (*DATABASES, *(IGNORED if self.checkout.name != "tarball" else []))
+        release = Release(head, {path: it for path, it in files(self.checkout).items() if not path.startswith(unsent)})
         self.sent.update(release.files.values())
         return release
 
+    def up(self, status: int | None = 0) -> int:
+        """After a refusal, the user removes a task's version, or the ignored files of the checkout."""
+        while True:
+            before = self.live()
+            ended = self.shoal("up", status=None)
+            if ended != 2:
+                ensure(status in (None, ended), f"up has ended with {ended}")
+                return ended
+            ensure(self.live() == before, "a refused up has changed the volume")
+            edited = set(re.findall(r'"/code/([^"]+)"', self.said))
+            ensure(edited <= self.touched and (bool(edited) or "Git ignores it, and" in self.said), "up is refused")
+            for path in edited:
+                self.task_write(path, removes=True)
+                self.removed_by_user.add(before[path])
+            for path in IGNORED if "Git ignores it, and" in self.said else []:
+                write(self.checkout / path, None)
+
     def deployed(self, release: Release) -> None:
         self.previous, self.current = self.current if self.current.commit else None, release
-        self.judge_names()
-        if self.checkout.name != "tarball":
-            self.expected.kept.update(release.files.keys() & self.live().keys() & set(IGNORED))
+        self.judge_arrivals()
 
     def deploy(self, checkout: str | None = None) -> None:
         release = self.prepare(checkout)
         with self.judged():
-            self.shoal("up")
+            self.up()
             self.deployed(release)
         if self.random.random() < 0.3:
             with self.unchanged():
                 self.shoal("up")
-                self.judge_names()
+                self.judge_arrivals()
 
     def fail(self) -> None:
         release = self.prepare(extra=["broken"])
-        with self.judged():
-            self.shoal("up", status=5)
+        with self.judged(goes_back=True):
+            self.up(status=5)
             self.note_arrivals(release)
         # The stack is back already, so a rollback stays at this release.
         self.previous = self.current
@@ -225,7 +237,7 @@ class History:
                 return False
 
         with self.judged(), ThreadPoolExecutor() as pool:
-            up = pool.submit(self.shoal, "up", status=None)
+            up = pool.submit(self.up, status=None)
             while not up.done() and not has(BULK[0]):
                 time.sleep(0.002)
             run(PROGRAM, "lab", "--name", LAB, "kill", "w1")
@@ -234,15 +246,15 @@ class History:
             run(PROGRAM, "lab", "--name", LAB, "start", "w1")
             if up.result() != 0:
                 print(self.said)
-                self.shoal("up")
+                self.up()
             self.deployed(release)
 
     def rollback(self) -> None:
         if self.previous:
-            with self.judged():
+            with self.judged(goes_back=True):
                 self.shoal("stack", "rollback", self.stack)
                 self.current, self.previous = self.previous, None if self.previous is self.current else self.current
-                self.judge_names()
+                self.judge_arrivals()
 
     def start(self) -> None:
         with self.unchanged():
@@ -258,7 +270,7 @@ class History:
         self.expected, before = copy.deepcopy(self.saved)
         shutil.rmtree(self.server)
         shutil.copytree(self.root / "saved", self.server)
-        with self.judged(before):
+        with self.judged(before, goes_back=True):
             self.shoal("snapshot", "restore", f"{self.stack}_web")
         self.counts["restores"] += 1
 
@@ -271,16 +283,17 @@ class History:
         ensure((self.live(), files(volume(self.stack) / "aside")) == before, "the volume has changed")
 
     @contextmanager
-    def judged(self, before: dict[str, bytes] | None = None) -> Iterator[None]:
+    def judged(self, before: dict[str, bytes] | None = None, goes_back: bool = False) -> Iterator[None]:
         before = before or self.live()
         yield
         live = self.live()
-        safe = self.committed | set(files(volume(self.stack) / "aside").values())
+        safe = self.committed | self.removed_by_user | set(files(volume(self.stack) / "aside").values())
         for path, content in before.items():
             ensure(live.get(path) == content or content in safe, f"{path} with {content[:20]} is lost")
-        for path, content in self.expected.written.items():
-            ensure(live.get(path) == content or content in self.sent, f"the task's {path} is not in place")
-        ensure(self.expected.kept <= live.keys(), f"{self.expected.kept - live.keys()} is gone")
+        for path, content in list(self.expected.written.items()):
+            if live.get(path) != content:
+                ensure(goes_back or content in self.sent, f"the task's {path} is not in place")
+                del self.expected.written[path]
         for path in self.current.files.keys() - self.touched - set(DATABASES):
             ensure(live.get(path) == self.current.files[path], f"{path} has {live.get(path)}, not the release's")
         for path in DATABASES if self.expected.rows else []:
@@ -292,12 +305,10 @@ class History:
     def note_arrivals(self, release: Release) -> None:
         self.expected.arrived.update(release.files.items() & self.live().items())
 
-    def judge_names(self) -> None:
+    def judge_arrivals(self) -> None:
         live, arrived = self.live(), self.expected.arrived
         withheld = [path for path, it in self.current.files.items() if it not in (live.get(path), arrived.get(path))]
-        unnamed = [path for path in withheld if path not in self.said]
-        more = sum(map(int, re.findall(r"and (\d+) more", self.said)))
-        ensure(len(unnamed) <= more, f"{unnamed[:5]} has not arrived, and is not named")
+        ensure(not withheld, f"{withheld[:5]} has not arrived")
 
     def judge_by_git(self, live: dict[str, bytes]) -> None:
         git(self.server, "fetch")

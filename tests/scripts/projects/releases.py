@@ -118,6 +118,9 @@ class Campaign:
             git(self.clone, "fetch")
             git(self.clone, "reset", "--hard", head)
             run("sqlite3", self.clone / DATABASE, f"insert into local values ({number})")
+        if number == 1:
+            # Git ignores the secret and the uploads only from the second release on.
+            write(self.clone / ".gitignore", b"")
         self.shoal("up", status=5 if defect else 0)
         if defect == "migration":
             migration.unlink()
@@ -151,8 +154,8 @@ class Campaign:
 
     def experiment(self) -> None:
         set_version(self.clone, "experiment")
-        self.shoal("compose", "run", "--build", "--rm", "-T", "web", "cat", RELEASE_FILE)
-        ensure('"experiment"' in self.said, "the command has not seen the edit")
+        self.shoal("compose", "run", "--build", "--rm", "-T", "web", "true", status=None)
+        ensure("--build would change the files" in self.said, "the command is not refused")
 
     def down(self) -> None:
         self.shoal("down", "-v")
@@ -184,9 +187,7 @@ class Campaign:
             ensure(f"release_{self.good_version}" in tables, "the migration has not run")
         if command == "down":
             return
-        # The running tasks share the copy with `compose run --build`.
-        in_file = "experiment" if command == "experiment" else self.version
-        wanted = {"loaded": self.version, "file": in_file, "env": SECRET}
+        wanted = {"loaded": self.version, "file": self.version, "env": SECRET}
         for _ in range(4):
             status, body = request("GET", "/")
             ensure(status == 200 and json.loads(body) == wanted, f"the answer is {status} {body[:200]}, not {wanted}")
