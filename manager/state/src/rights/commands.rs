@@ -45,6 +45,7 @@ impl Rights<'_> {
             Command::RemoveService { service } => self.may_change_service(*service),
             // A restart needs the rights of a forced update.
             Command::RestartTask { task, .. } => {
+                self.need_for_workload(Right::Deploy, *task)?;
                 let service = self.state.tasks.get(task).and_then(|task| self.state.services.get(&task.service));
                 service.map_or(Ok(()), |service| self.may_deploy_service(service.into(), &service.spec))
             }
