@@ -49,6 +49,8 @@ pub struct Rules {
     pub kept: BTreeSet<String>,
     /// What earlier uploads have left here is only for the container's user.
     pub private: BTreeSet<String>,
+    /// It is for all again, unless it is `private`.
+    pub public: BTreeSet<String>,
 }
 
 impl Rules {
@@ -61,7 +63,11 @@ impl Rules {
             paths.len() <= Self::PATHS_MAX && paths.iter().all(|it| it.len() <= Self::PATH_MAX_BYTES)
         };
         let why = format!("a copy may have {} such paths of {} bytes each", Self::PATHS_MAX, Self::PATH_MAX_BYTES);
-        (fits(&self.kept) && fits(&self.private)).then_some(()).ok_or_else(|| Invalid::because("copy", "kept", why))
+        [&self.kept, &self.private, &self.public]
+            .into_iter()
+            .all(fits)
+            .then_some(())
+            .ok_or_else(|| Invalid::because("copy", "kept", why))
     }
 }
 

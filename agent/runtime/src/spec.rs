@@ -5,7 +5,7 @@ pub(crate) mod capabilities;
 pub(crate) mod filter;
 pub(crate) mod merge;
 pub(crate) mod mounts;
-pub(crate) mod private;
+mod private;
 pub(crate) mod seccomp;
 pub(crate) mod trees;
 

@@ -18,10 +18,11 @@ const STATUSES: [(FileStatus, pb::FileStatus); 5] = [
 
 pub fn sent(files: pb::SentFiles) -> Result<(CopyPath, Sent), Invalid> {
     let pb::SentFiles { path, upload, statuses, overwrites, rules } = files;
-    let rules = rules.map(|pb::MergeRules { wins, kept, private }| Rules {
+    let rules = rules.map(|pb::MergeRules { wins, kept, private, public }| Rules {
         wins,
         kept: kept.into_iter().collect(),
         private: private.into_iter().collect(),
+        public: public.into_iter().collect(),
     });
     rules.iter().try_for_each(Rules::check)?;
     let status = |(path, number): (String, i32)| {
@@ -33,10 +34,11 @@ pub fn sent(files: pb::SentFiles) -> Result<(CopyPath, Sent), Invalid> {
 }
 
 pub fn sent_message(path: &CopyPath, Sent { upload, statuses, overwrites, rules }: Sent) -> pb::SentFiles {
-    let rules = rules.map(|Rules { wins, kept, private }| pb::MergeRules {
+    let rules = rules.map(|Rules { wins, kept, private, public }| pb::MergeRules {
         wins,
         kept: kept.into_iter().collect(),
         private: private.into_iter().collect(),
+        public: public.into_iter().collect(),
     });
     let number = |status| STATUSES.iter().find(|(it, _)| *it == status).map_or(0, |(_, it)| i32::from(*it));
     let listed = |all: Statuses| all.listed().iter().map(|(path, status)| (path.clone(), number(*status))).collect();

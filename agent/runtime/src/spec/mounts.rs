@@ -118,9 +118,8 @@ pub(crate) fn attach(record: &Record, dir: &Dir) -> Result<(), Failure> {
         if let Some(files) = sent_files {
             let instance = volumes::about(volumes_dir, name).ok().and_then(|about| about.copy);
             let copied = sent::Copied { path: &volumes_dir.join(name), instance };
-            let writer = (!mount.read_only).then(user).transpose();
-            writer
-                .and_then(|it| copied.prepare(Path::new(part), files, it))
+            user()
+                .and_then(|it| copied.prepare(Path::new(part), files, it, !mount.read_only))
                 .map_err(os("copy sent files into a volume"))?;
         }
     }

@@ -4,20 +4,18 @@
 //! the private files and hard links to the others.
 
 use std::{
-    fs::{self, Metadata},
-    io,
-    os::unix::fs::{MetadataExt as _, chown, symlink},
+    fs, io,
+    os::unix::fs::{chown, symlink},
     path::{Path, PathBuf},
 };
 
-use crate::container::record::{Dir, Record};
+use crate::{
+    container::record::{Dir, Record},
+    volumes::sent::is_private,
+};
 
 /// In the container's directory.
 const TREES: &str = "sent";
-
-pub(crate) fn is_private(about: &Metadata) -> bool {
-    about.is_file() && about.mode() & 0o004 == 0
-}
 
 /// Where the container would have its own tree for the source of a bind mount. `None` if that is no upload.
 pub(super) fn own_tree(record: &Record, dir: &Dir, source: &Path) -> Option<PathBuf> {

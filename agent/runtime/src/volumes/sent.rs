@@ -13,7 +13,10 @@ mod rule;
 mod tree;
 mod update;
 
-use shoal_common::{copy::Merge, data::VolumeInstanceId};
+use shoal_common::{
+    copy::{FileStatus, Merge, Rules},
+    data::VolumeInstanceId,
+};
 use std::{
     collections::BTreeSet,
     io,
@@ -25,7 +28,8 @@ use crate::SentFiles;
 use plan::Plan;
 pub use record::Listed;
 use record::{Directory, Name, Record, Summary};
-use rule::OnConflict;
+use rule::{Mark, OnConflict};
+pub(crate) use tree::is_private;
 use tree::{Content, Readers, Tree, Upload};
 
 /// The changes that cannot arrive in a directory. The paths are relative to it.
@@ -39,8 +43,8 @@ pub struct Conflicts {
 
 impl Conflicts {
     fn of(subpath: &Path, all: &BTreeSet<Name>, databases: &BTreeSet<Name>) -> Self {
-        let edited = Listed::of(subpath, all.difference(databases));
-        Self { edited, databases: Listed::of(subpath, all.intersection(databases)) }
+        let edited = Listed::of(subpath, all.difference(databases), Rules::PATHS_MAX);
+        Self { edited, databases: Listed::of(subpath, all.intersection(databases), Rules::PATHS_MAX) }
     }
 
     /// Fails if there is any, and names the first.
@@ -74,7 +78,7 @@ pub struct Trial {
     pub dropped: Vec<Dropped>,
 }
 
-/// A file that an earlier upload has brought, and that this one lacks.
+/// A file of the volume that an earlier upload has brought, and that this one lacks.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Dropped {
     /// Relative to the directory.
@@ -83,6 +87,7 @@ pub struct Dropped {
     pub sha256: String,
     /// The merge would remove it, unless a task has changed it.
     pub is_removed: bool,
+    pub was_tracked: bool,
     pub is_private: bool,
 }
 
@@ -136,15 +141,17 @@ impl Copied<'_> {
         let dropped = names.iter().filter_map(|name| {
             let Content::File { sha256, .. } = record.files.get(name)? else { return None };
             let path = name.0.strip_prefix(&merge.subpath).ok()?.to_owned();
-            let is_private = record.marks.get(name).is_some_and(|it| it.is_private);
-            Some(Dropped { path, sha256: sha256.clone(), is_removed: gone.contains(name), is_private })
+            let Mark { status, is_private, .. } = record.marks.get(name).copied().unwrap_or_default();
+            let (is_removed, was_tracked) = (gone.contains(name), status.is_some_and(FileStatus::is_tracked));
+            let dropped = Dropped { path, sha256: sha256.clone(), is_removed, was_tracked, is_private };
+            tree.is_missing(&name.0).map(|is_missing| (!is_missing).then_some(dropped)).transpose()
         });
-        Ok(Trial { conflicts, may_fail, dropped: dropped.collect() })
+        Ok(Trial { conflicts, may_fail, dropped: dropped.collect::<Result<_, _>>()? })
     }
 
     /// Prepares the directory `subpath` for a container. If the log names its files, the daemon has merged them, unless the volume
-    /// is new. `writer` is the uid and the gid of a container that may write there.
-    pub(crate) fn prepare(self, subpath: &Path, sent: &SentFiles, writer: Option<(u32, u32)>) -> io::Result<()> {
+    /// is new. `user` is the container's uid and gid.
+    pub(crate) fn prepare(self, subpath: &Path, sent: &SentFiles, user: (u32, u32), writes: bool) -> io::Result<()> {
         let tree = Tree::open(self.path)?;
         tree.lock()?;
         let mut record: Record = tree.read_record()?;
@@ -157,8 +164,10 @@ impl Copied<'_> {
             None => legacy::merge(&tree, &mut record, subpath, sent, self.instance)?,
         }
         let is_private = |name: &&Name| record.marks.get(*name).is_some_and(|it| it.is_private);
-        // Root reads the private files of any other user.
-        let reader = writer.filter(|it| it.0 != 0).or(record.reader).or(writer);
+        // Root reads the private files of any other user. A one-off command or a reader takes them from no other.
+        let is_free = record.reader.is_none_or(|it| it.0 == 0);
+        let takes = user.0 != 0 && sent.service.is_some() && (writes || is_free);
+        let reader = record.reader.filter(|_| !takes).or(Some(user));
         let mut is_changed = std::mem::replace(&mut record.reader, reader) != reader;
         for name in record.files.keys().filter(|_| is_changed).filter(is_private) {
             tree.set_readers(&name.0, Readers::Only(reader))?;
@@ -183,7 +192,7 @@ impl Copied<'_> {
         tree.lock()?;
         let Summary { mut directories } = tree.read_record()?;
         let Directory { conflicts, databases, kept, set_aside, .. } = directories.remove(subpath).unwrap_or_default();
-        let kept = Listed::of(subpath, kept.iter());
+        let kept = Listed::of(subpath, kept.iter(), Listed::NAMED_MAX);
         if kept.count + set_aside.count > 0 {
             let mut record: Record = tree.read_record()?;
             let directory = record.directories.entry(subpath.to_owned()).or_default();

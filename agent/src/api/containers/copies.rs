@@ -51,10 +51,11 @@ pub(super) async fn try_merge(host: &Host, asked: pb::TryMergeRequest) -> Result
         let trial = copies::try_merge(host, &asked.volume, merge).await.map_err(Status::failed_precondition)?;
         let Some(Trial { conflicts: Conflicts { edited, databases }, mut dropped, .. }) = trial else { break };
         dropped.sort_by_cached_key(|it| (covering(&kept, &it.path).is_some(), it.path.iter().count()));
-        let row = |Dropped { path, sha256, is_removed, is_private }| pb::DroppedFile {
+        let row = |Dropped { path, sha256, is_removed, was_tracked, is_private }| pb::DroppedFile {
             path: path.into_os_string().into_vec(),
             sha256,
             is_removed,
+            was_tracked,
             is_private,
         };
         let has_more = dropped.get(DROPPED_LISTED).is_some_and(|it| covering(&kept, &it.path).is_none());

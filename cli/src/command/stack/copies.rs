@@ -15,6 +15,9 @@ use crate::{
 /// A host may have to fetch 256 MiB, and to write 100,000 files.
 pub(super) const MERGE_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// How many paths a message names, apart from its remedy.
+pub(super) const NAMED_MAX: usize = 5;
+
 /// Fails if a host cannot merge. Returns a sentence for each copy that has other files than any of these services names. Call it
 /// once their updates have ended, because it does not wait for a task's start.
 pub(super) async fn confirm(client: &Client, stack: &str, specs: &[&pb::ServiceSpec]) -> Result<Vec<String>, Failure> {
@@ -76,7 +79,7 @@ pub(super) fn conflicts(target: &Path, [edited, databases]: [&Option<pb::FileLis
     let edited = listed(target, edited).map(|files| {
         format!(
             "your change cannot arrive, because a task has written {files}. To run yours, and set the task's aside, give the mount \
-             'bind: {{x-shoal-send: tracked}}'. To run the task's, give the service {}",
+             'bind: {{x-shoal-send: tracked}}', or remove the task's once with 'shoal compose exec'. To run the task's, give the service {}",
             keep(edited)
         )
     });
@@ -101,6 +104,7 @@ fn notes(volume: &str, target: &Path, report: &pb::MergeReport) -> [Option<Strin
 
 fn listed(target: &Path, files: &Option<pb::FileList>) -> Option<String> {
     let pb::FileList { first, count } = files.as_ref().filter(|it| it.count > 0)?;
+    let first = &first[..first.len().min(NAMED_MAX)];
     let named = Vec::from_iter(first.iter().map(|path| format!("{:?}", target.join(path)))).join(", ");
     Some(match count.saturating_sub(first.len() as u64) {
         0 => named,

@@ -83,6 +83,7 @@ impl Consequences {
                 [_, None] => {}
             }
         }
+        found.refusals.extend(intent.rollback.is_none().then(|| copies::of_earlier_client(before, after)).flatten());
         found.warnings.extend(networks::of_changes(before, after));
         deployed.iter().for_each(|stack| writers::check(stack, before, after, intent, &mut of_data));
         if intent.rollback.is_some() {

@@ -31,7 +31,7 @@ impl CopiedFiles {
 
     fn assigned(&self) -> CopyAssignment {
         let sent = match self.of_one_off.clone() {
-            Some(upload) => Sent { upload, statuses: None, overwrites: self.released.overwrites, rules: None },
+            Some(upload) => Sent { upload, statuses: None, ..self.released.clone() },
             None => self.released.clone(),
         };
         CopyAssignment {

@@ -87,7 +87,7 @@ impl<'a> Plan<'a> {
                 continue;
             }
             if let Some(kept) = self.kept_above(path) {
-                let is_new = was.is_none() && (is_first || tree.is_missing(&merge.subpath.join(kept))?);
+                let is_new = is_first || tree.is_missing(&merge.subpath.join(kept))?;
                 if !(is_new && tree.is_missing(&name.0)?) {
                     continue;
                 }
@@ -153,7 +153,9 @@ impl<'a> Plan<'a> {
     pub(super) fn step(&self, name: &Name, is_removed: bool, present: Present) -> Step {
         let (mark, is_database) = (self.mark(name), self.databases.contains(name));
         let is_ignored = self.status(name) == Some(FileStatus::Ignored) && !self.merge.sent.overwrites;
-        decide(Case { is_removed, present, mark, is_database, is_ignored, wins: self.wins })
+        // Git writes its index also when a program only asks for the version.
+        let wins = self.wins || name.0.ends_with(".git/index");
+        decide(Case { is_removed, present, mark, is_database, is_ignored, wins })
     }
 
     /// The mark of a changed path once its change has arrived. What a task has written stays the task's, also if it equals the upload.

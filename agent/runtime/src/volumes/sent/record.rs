@@ -24,7 +24,7 @@ pub(super) struct Record {
     /// By the names in `files`. Release 0.3 has left none.
     #[serde(default)]
     pub(super) marks: BTreeMap<Name, Mark>,
-    /// The user of the last container that could write here, who owns the private files.
+    /// The user of a container, who owns the private files.
     #[serde(default)]
     pub(super) reader: Option<Owner>,
     /// What a merge that is under way, or was interrupted, may have made of these paths. `None` is a removal.
@@ -91,16 +91,15 @@ pub struct Listed {
 }
 
 impl Listed {
-    const NAMED_MAX: usize = 5;
+    pub(super) const NAMED_MAX: usize = 5;
 
-    pub(super) fn of<'n>(subpath: &Path, names: impl Iterator<Item = &'n Name>) -> Self {
-        let mut listed = Self::default();
-        names.for_each(|name| listed.add(subpath, name));
-        listed
+    pub(super) fn of<'n>(subpath: &Path, mut names: impl Iterator<Item = &'n Name>, named_max: usize) -> Self {
+        let first = Vec::from_iter(names.by_ref().take(named_max).map(|name| name.below(subpath)));
+        Self { count: (first.len() + names.count()) as u64, first }
     }
 
     pub(super) fn add(&mut self, subpath: &Path, name: &Name) {
-        let path = name.0.strip_prefix(subpath).unwrap_or(&name.0).to_string_lossy().into_owned();
+        let path = name.below(subpath);
         if !self.first.contains(&path) {
             self.count += 1;
             self.first.extend(Some(path).filter(|_| self.count <= Self::NAMED_MAX as u64));
@@ -112,6 +111,12 @@ impl Listed {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub(super) struct Name(pub(super) PathBuf);
+
+impl Name {
+    fn below(&self, subpath: &Path) -> String {
+        self.0.strip_prefix(subpath).unwrap_or(&self.0).to_string_lossy().into_owned()
+    }
+}
 
 impl TryFrom<String> for Name {
     type Error = data_encoding::DecodeError;

@@ -43,7 +43,7 @@ impl Project {
     fn start(&self, service: Option<&str>, upload: &str) -> String {
         let path = self.0.path().join(upload);
         let sent = SentFiles { path, upload: upload.to_owned(), service: service.map(str::to_owned), merge: None };
-        self.copied(None, |it| it.prepare(Path::new("content"), &sent, None)).unwrap();
+        self.copied(None, |it| it.prepare(Path::new("content"), &sent, (0, 0), true)).unwrap();
         self.copied(None, |it| it.report(Path::new("content"))).unwrap().conflicts.edited.first.join(" ")
     }
 
@@ -82,7 +82,7 @@ fn merge_of(upload: &str, others: &[(&str, FileStatus)]) -> Merge {
 
 fn ruled(mut merge: Merge, wins: bool, kept: &[&str], private: &[&str]) -> Merge {
     let [kept, private] = [kept, private].map(|all| all.iter().map(|it| (*it).to_owned()).collect());
-    merge.sent.rules = Some(Rules { wins, kept, private });
+    merge.sent.rules = Some(Rules { wins, kept, private, ..Rules::default() });
     merge
 }
 
@@ -163,15 +163,31 @@ fn only_the_user_of_the_container_reads_private_files_also_those_that_an_earlier
     project.send("second", "rm .env; echo 2 >new; chmod 600 key new");
     let merge = ruled(merge_of("second", &[]), false, &[], &[".env"]);
     project.merge(&merge, 1).unwrap();
-    let sent = SentFiles { path: PathBuf::new(), upload: String::new(), service: None, merge: Some(merge) };
-    for (user, owner) in [(0, 0), (1000, 1000), (0, 1000)] {
-        project.copied(Some(1), |it| it.prepare(Path::new("content"), &sent, Some((user, user)))).unwrap();
+    // The user, whether it has a service, whether it writes, and the owner afterwards.
+    for (user, has_service, writes, owner) in [
+        (0, true, true, 0),
+        (7, true, false, 7),
+        (1000, true, true, 1000),
+        (0, true, true, 1000),
+        (7, true, false, 1000),
+        (7, false, true, 1000),
+    ] {
+        let (service, merge) = (has_service.then(String::new), Some(merge.clone()));
+        let sent = SentFiles { path: PathBuf::new(), upload: String::new(), service, merge };
+        project.copied(Some(1), |it| it.prepare(Path::new("content"), &sent, (user, user), writes)).unwrap();
         let expected = format!("600:{owner} 600:{owner} 600:{owner} 644:33");
         assert_eq!(project.task("stat -c %a:%u .env key new page"), expected);
     }
     project.send("third", "chmod 644 key; echo 3 >new");
     project.merge(&merge_of("third", &[]), 1).unwrap();
     assert_eq!(project.task("stat -c %a .env key new"), "600 644 600");
+    project.release("first", &[], false, 1);
+    assert_eq!(project.task("stat -c %a .env"), "600");
+    project.send("opened", "true");
+    let mut opened = ruled(merge_of("opened", &[]), false, &[".env"], &[]);
+    opened.sent.rules.iter_mut().for_each(|it| it.public = it.kept.clone());
+    project.merge(&opened, 1).unwrap();
+    assert_eq!(project.task("stat -c %a .env"), "644");
 }
 
 #[test]

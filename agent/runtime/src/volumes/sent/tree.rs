@@ -60,6 +60,11 @@ impl Content {
     }
 }
 
+/// Whether the client has sent this as a file that others may not read.
+pub(crate) fn is_private(about: &fs::Metadata) -> bool {
+    about.is_file() && about.permissions().mode() & 0o004 == 0
+}
+
 fn sha256(mut from: impl Read) -> io::Result<String> {
     let mut sum = Sha256::new();
     io::copy(&mut from, &mut sum)?;
@@ -88,7 +93,7 @@ impl Upload {
                 } else if about.is_symlink() {
                     Content::Link { sha256: sha256(fs::read_link(entry.path())?.as_os_str().as_bytes())? }
                 } else if about.is_file() {
-                    private.extend(crate::spec::private::is_private(&about).then(|| path.clone()));
+                    private.extend(is_private(&about).then(|| path.clone()));
                     let is_executable = about.permissions().mode() & EXECUTABLE != 0;
                     Content::File { bytes: about.len(), sha256: sha256(File::open(entry.path())?)?, is_executable }
                 } else {

@@ -131,7 +131,7 @@ impl Update<'_> {
             Step::Nothing => {}
             Step::Apply(origin) => {
                 self.make_way(name, now, origin)?;
-                let is_private = self.plan.relative(name).is_some_and(|it| self.plan.upload.private.contains(it));
+                let is_private = self.is_private(name).unwrap_or_default();
                 let readers = (is_private || mark.is_private).then(|| self.readers(is_private));
                 mark.is_private = is_private;
                 if !tree.put(&name.0, now, self.plan.record.files.get(name), readers, staged)? {
@@ -169,13 +169,9 @@ impl Update<'_> {
 
     /// Follows the files whose content has not changed, and which have become private or public.
     fn settle_readers(&mut self) -> io::Result<()> {
-        let Plan { tree, merge, upload, .. } = self.plan;
+        let tree = self.plan.tree;
         let other = |name: &Name| {
-            let (path, was_private) = (self.plan.relative(name)?, self.plan.mark(name).is_private);
-            let is_private = match upload.files.contains_key(path) {
-                true => upload.private.contains(path),
-                false => was_private || merge.sent.rules.iter().any(|it| covering(&it.private, path).is_some()),
-            };
+            let (is_private, was_private) = (self.is_private(name)?, self.plan.mark(name).is_private);
             (is_private != was_private).then(|| (name.clone(), is_private))
         };
         let files = self.plan.record.files.iter().filter(|(_, it)| matches!(it, Content::File { .. }));
@@ -184,6 +180,20 @@ impl Update<'_> {
             self.plan.record.marks.entry(name).or_default().is_private = is_private;
         }
         Ok(())
+    }
+
+    /// `None` if this merge does not decide about the path.
+    fn is_private(&self, name: &Name) -> Option<bool> {
+        let (Plan { merge, upload, .. }, path) = (&self.plan, self.plan.relative(name)?);
+        let (was_private, is_listed) = (self.plan.mark(name).is_private, |paths| covering(paths, path).is_some());
+        Some(match &merge.sent.rules {
+            Some(rules) if !upload.files.contains_key(path) => {
+                is_listed(&rules.private) || (was_private && !is_listed(&rules.public))
+            }
+            // The client of release 0.4 sends each file as public. A rollback brings back what its release could read.
+            None if !merge.is_rollback => was_private || upload.private.contains(path),
+            Some(_) | None => upload.private.contains(path),
+        })
     }
 
     fn readers(&self, is_private: bool) -> Readers {

@@ -84,7 +84,7 @@ pub(super) fn find(path: &Path) -> io::Result<Contents> {
 }
 
 /// Git keeps no empty directory, so projects put a placeholder there.
-fn is_placeholder(path: &Path) -> bool {
+pub(super) fn is_placeholder(path: &Path) -> bool {
     PLACEHOLDERS.iter().any(|it| path.ends_with(it))
 }
 

@@ -146,7 +146,9 @@ fn run(directory: &Path, words: &[&str], input: Stdio) -> io::Result<Output> {
         git.env_remove(name);
     }
     git.env("GIT_DISCOVERY_ACROSS_FILESYSTEM", "1").args(words).current_dir(directory).stdin(input);
-    git.output().map_err(|error| io::Error::other(format!("it lies in a repository, and git does not start: {error}")))
+    git.output().map_err(|error| {
+        io::Error::other(format!("it lies in a repository, and git does not start ({error}): install it"))
+    })
 }
 
 fn answer(done: Output) -> io::Result<Vec<u8>> {

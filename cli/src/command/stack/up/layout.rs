@@ -140,9 +140,13 @@ impl<'a> Layout<'a> {
                 && layout.volumes_inside(path).next().is_none()
             {
                 let shown = layout.shown(path);
-                if is_name_of_file(path)
-                    || layout.in_outer_volumes(path, &locals[*path]).iter().any(|it| layout.is_copy(it))
-                {
+                if layout.in_outer_volumes(path, &locals[*path]).iter().any(|it| layout.is_copy(it)) {
+                    wrong.push(format!(
+                        "{shown} does not exist, and is mounted read-only: deploy from a checkout that has it. If the cluster \
+                         has it already, or the tasks write it, give the service 'x-shoal-keep: [{}]'",
+                        locals[*path].users.first().map_or("", |it| &it.1)
+                    ));
+                } else if is_name_of_file(path) {
                     wrong.push(format!(
                         "{shown} does not exist, and is mounted read-only: create it, or correct the path"
                     ));

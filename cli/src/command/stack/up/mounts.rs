@@ -27,7 +27,7 @@ use super::{
     layout::{Deployed, Layout, Local, Place, Scope, is_covered, is_same},
     names::Names,
     pack::{Source, Upload},
-    trial::{Copy, few},
+    trial::{Copy, of_private},
 };
 use crate::{command::builder::blocking, failure::Failure};
 
@@ -77,7 +77,7 @@ pub(super) async fn settle(
         let (shown, is_copy, overwrites) =
             (layout.shown(path), *place != Place::Sent, local.send == Some(SentPart::All));
         let kept = local.kept.iter().map(|it| it.to_string_lossy().into_owned()).collect();
-        let rules = Rules { wins: local.send == Some(SentPart::Tracked), kept, private: BTreeSet::new() };
+        let rules = Rules { wins: local.send == Some(SentPart::Tracked), kept, ..Rules::default() };
         if is_copy && !has_rules && rules != Rules::default() {
             return Err(Failure::usage(format!(
                 "x-shoal-keep and x-shoal-send: tracked work for {shown} once all hosts are upgraded; see 'shoal cluster upgrade \
@@ -103,9 +103,7 @@ pub(super) async fn settle(
             .map_err(|why| Failure::usage(format!("cannot send {shown}: {}", why.message)))?;
         let target = Target { name: format!("{}_files", stack.name), is_unnamed: true, stack: String::new() };
         let upload = format!("{}@{digest}", target.name);
-        let mut hints = Vec::from_iter(few(met.private.iter(), &shown).map(|files| {
-            format!("only the container's user can read {files}, as on this machine; 'chmod o+rX' opens that to all")
-        }));
+        let mut hints = Vec::from_iter(of_private(&met.private, &shown));
         let copy = match place {
             Place::Volume { name, subpath } => {
                 for mount in specs.iter_mut().flat_map(|spec| &mut spec.container.mounts).filter(|it| shows_it(it)) {
@@ -118,8 +116,9 @@ pub(super) async fn settle(
                 let target = Path::new(first).join(path.strip_prefix(outer).unwrap_or(path));
                 let (path, outer) = (path.to_path_buf(), layout.shown(outer));
                 let copy = Copy { at, sent, path, shown: shown.clone(), outer, target, covered, met };
-                notes.extend(copy.notes());
-                hints.extend(copy.notes());
+                let unsent = copy.notes(deployed.volumes().contains(name.as_str()));
+                notes.extend(unsent.clone());
+                hints.extend(unsent);
                 Some(copy)
             }
             Place::Sent => {

@@ -15,7 +15,7 @@ use std::{
 };
 
 use super::{
-    found::{Contents, Found, database_at},
+    found::{Contents, Found, database_at, is_placeholder},
     git::{self, Listing},
 };
 
@@ -52,10 +52,23 @@ pub(super) struct Upload {
 pub(super) struct Met {
     /// Those that are sent, and those that are [`FileStatus::Omitted`].
     pub(super) statuses: BTreeMap<PathBuf, FileStatus>,
+    /// The outermost paths that have only ignored files and placeholders.
     pub(super) ignored: BTreeSet<PathBuf>,
     pub(super) databases: BTreeSet<PathBuf>,
-    /// The outermost files and directories that are sent as private.
+    /// The outermost paths that [others cannot read](is_closed), and those of them with a file that is sent as private.
+    pub(super) closed: BTreeSet<PathBuf>,
     pub(super) private: BTreeSet<PathBuf>,
+}
+
+impl Met {
+    /// A directory such as `dist` often has a tracked placeholder, so that Git names each of its files.
+    fn join_ignored(&mut self, top: &Path) {
+        let code = self.statuses.keys().filter(|it| !is_placeholder(it) && !top.join(it).is_dir());
+        let with_code = BTreeSet::from_iter(code.flat_map(|it| it.ancestors()));
+        let is_free = |it: &&Path| it.file_name().is_some() && !with_code.contains(it);
+        let outermost = |path: &PathBuf| path.ancestors().take_while(is_free).last().unwrap_or(path).to_owned();
+        self.ignored = self.ignored.iter().map(outermost).collect();
+    }
 }
 
 /// Whether other users of this machine cannot read a file, or enter a directory.
@@ -119,23 +132,33 @@ impl Source {
                 status = status.min(self::status(&repositories, path));
             }
             met.statuses.insert(path.to_owned(), if is_gits { FileStatus::Committed } else { status });
-            if path.ancestors().any(|it| met.private.contains(it)) {
-                return Ok(if status.is_tracked() { Choice::Public } else { Choice::Private });
+            // A pipeline often clones into a temporary directory, which has the mode 0700.
+            let mut closed = path.ancestors().find(|it| met.closed.contains(*it));
+            if closed.is_none()
+                && self.may_be_private
+                && is_closed(about)
+                && !(is_top && git::is_repository(&self.path))
+            {
+                met.closed.insert(path.to_owned());
+                closed = Some(path);
             }
             // What Git tracks has the modes of the checkout's umask.
-            if !self.may_be_private || !is_closed(about) || status.is_tracked() || status == FileStatus::Omitted {
+            let Some(closed) = closed.filter(|_| about.is_file() && !status.is_tracked()) else {
                 return Ok(Choice::Public);
-            }
+            };
             self.need_git(!self.is_mirror)?;
             if self.contents.found == Found::File && git::tracks(&self.path)? {
                 return Ok(Choice::Public);
             }
-            met.private.insert(path.to_owned());
+            met.private.insert(closed.to_owned());
             Ok(Choice::Private)
         })?;
         let omitted = repositories.iter().flat_map(|(at, git)| git.omitted().map(|path| at.join(path)));
         met.statuses.extend(omitted.map(|path| (path, FileStatus::Omitted)));
         met.statuses.remove(Path::new(""));
+        if !met.ignored.is_empty() {
+            met.join_ignored(&self.path);
+        }
         let statuses = self.is_copy.then(|| Statuses::of_files(met.statuses.clone()));
         Ok(Upload { digest, image, statuses, met })
     }
@@ -195,8 +218,7 @@ mod tests {
 
     #[test]
     fn what_others_cannot_read_is_private_unless_git_tracks_it() {
-        let script =
-            "git init -q; mkdir keys src; touch src/a; git add .; echo .env >.gitignore; touch .env keys/a open";
+        let script = "git init -q; mkdir keys src; touch src/a keys/.gitkeep; git add .; echo .env >.gitignore; touch .env keys/a open";
         let digest = |modes: &str| {
             let (_project, mut source) = project(&format!("{script}; {modes}"));
             (source.is_copy, source.skips_ignored, source.unsent) = (false, false, vec![".git".into()]);

@@ -16,15 +16,15 @@ use std::{
 use tokio::time::timeout;
 
 use super::{
-    super::copies::{MERGE_TIMEOUT, conflicts},
-    found::{database_at, first_file},
+    super::copies::{MERGE_TIMEOUT, NAMED_MAX, conflicts},
+    found::{database_at, first_file, is_placeholder},
     git::would_ignore,
     pack::{Met, is_bytecode, is_closed},
 };
-use crate::failure::{Exit, Failure};
-
-/// How many paths a message names.
-const NAMED_MAX: usize = 5;
+use crate::{
+    failure::{Exit, Failure},
+    out,
+};
 
 /// The files of this machine for one writable copy.
 #[derive(Debug, Clone)]
@@ -81,8 +81,14 @@ pub(super) async fn run(client: &Client, mut copies: Vec<Copy>) -> Result<Vec<pb
     }
 }
 
+/// Tells a user why a program may not read these paths inside the one that is shown as `top`.
+pub(super) fn of_private(paths: &BTreeSet<PathBuf>, top: &str) -> Option<String> {
+    let files = few(paths.iter(), top)?;
+    Some(format!("only the container's user can read {files}, as on this machine; 'chmod o+rX' opens that to all"))
+}
+
 /// Names the first few paths inside the one that is shown as `top`. `None` if there are none.
-pub(super) fn few<'p>(paths: impl Iterator<Item = &'p PathBuf>, top: &str) -> Option<String> {
+fn few<'p>(paths: impl Iterator<Item = &'p PathBuf>, top: &str) -> Option<String> {
     let all = Vec::from_iter(paths.map(|it| inside(Path::new(top), it)));
     let named = all[..all.len().min(NAMED_MAX)].join(", ");
     match all.len().saturating_sub(NAMED_MAX) {
@@ -102,12 +108,16 @@ impl Copy {
         sent_message(&self.at, self.sent.clone())
     }
 
-    /// Names what the tasks do not get, unless the file says what they have instead.
-    pub(super) fn notes(&self) -> Vec<String> {
+    /// Names what the tasks do not get, unless the file says what they have instead. A new volume has nothing to keep.
+    pub(super) fn notes(&self, has_volume: bool) -> Vec<String> {
         let note = |paths: &BTreeSet<PathBuf>, why: &str| {
-            let open = || paths.iter().filter(|it| !self.is_decided(it));
+            let open =
+                || paths.iter().filter(|it| if has_volume { !self.is_decided(it) } else { !self.is_covered(it) });
             let (files, mount) = (few(open(), &self.shown)?, self.mount_of(open().next()?));
-            Some(format!("not sent, because {why}: {files}; to send one, also mount it, as in '{mount}'"))
+            Some(format!(
+                "not sent, because {why}: {files}; to send one, add a line like '{mount}' to each service that mounts {}",
+                self.outer
+            ))
         };
         let both =
             [note(&self.met.ignored, "Git ignores it"), note(&self.met.databases, "it is an untracked database")];
@@ -118,32 +128,54 @@ impl Copy {
         format!("{}:{}:ro", inside(Path::new(&self.shown), path), inside(&self.target, path))
     }
 
-    fn is_decided(&self, path: &Path) -> bool {
+    fn is_covered(&self, path: &Path) -> bool {
         self.covered.iter().any(|it| path.starts_with(it))
-            || self.sent.rules.iter().any(|rules| covering(&rules.kept, path).is_some())
+    }
+
+    fn is_kept(&self, path: &Path) -> bool {
+        self.sent.rules.iter().any(|rules| covering(&rules.kept, path).is_some())
+    }
+
+    fn is_decided(&self, path: &Path) -> bool {
+        self.is_covered(path) || self.is_kept(path)
     }
 
     /// Returns why the deploy is refused, and completes the rules with what only this checkout knows.
     fn judge(&mut self, trial: &pb::MergeTrial) -> io::Result<Vec<String>> {
         let dropped = BTreeMap::from_iter(trial.dropped.iter().map(|it| (Path::new(OsStr::from_bytes(&it.path)), it)));
-        let mut wrong = conflicts(&self.target, [&trial.edited, &trial.databases]);
+        let mut wrong = Vec::new();
         for root in self.met.ignored.iter().filter(|it| !self.is_decided(it)) {
             let Some(file) = self.other_version(root, &dropped, trial.has_more) else { continue };
             let (shown, at) = (Path::new(&self.shown), inside(&self.target, root));
             wrong.push(format!(
-                "your {} cannot arrive, because Git ignores it, and the tasks have the {} of an earlier 'up'. To run yours, add \
+                "your {} cannot arrive, because Git ignores it, and the tasks have the files of an earlier 'up' there. To run yours, add \
                  '{}' to each service that mounts {}. To run the cluster's, give one of them 'x-shoal-keep: [{at}]'",
                 inside(shown, &file),
-                inside(shown, root),
                 self.mount_of(root),
                 self.outer
             ));
         }
-        let (kept, private) = (self.newly_ignored(&dropped)?, self.newly_private(&dropped));
+        let (kept, unclear) = self.newly_ignored(&dropped)?;
+        if let Some(files) = few(unclear.iter(), &self.shown) {
+            wrong.push(format!(
+                "Git has tracked {files}, and now ignores that, so it may be data. To keep the cluster's, give a service \
+                 'x-shoal-keep: [{}]'. Otherwise remove it with 'shoal compose exec'",
+                Vec::from_iter(unclear.iter().map(|it| format!("{:?}", inside(&self.target, it)))).join(", ")
+            ));
+        }
+        let (private, public) = self.other_readers(&dropped);
+        of_private(&private, &self.shown).into_iter().filter(|_| wrong.is_empty()).for_each(out::note);
         if let Some(rules) = &mut self.sent.rules {
             add(&mut rules.kept, kept);
             add(&mut rules.private, private);
+            add(&mut rules.public, public);
         }
+        let open = [&trial.edited, &trial.databases].map(|files| {
+            let pb::FileList { mut first, mut count } = files.clone()?;
+            count -= first.extract_if(.., |it| self.is_kept(Path::new(it))).count() as u64;
+            (!first.is_empty()).then_some(pb::FileList { first, count })
+        });
+        wrong.extend(conflicts(&self.target, open.each_ref()));
         Ok(wrong)
     }
 
@@ -152,45 +184,84 @@ impl Copy {
         let is_exempt =
             |it: &Path| self.is_decided(it) || is_bytecode(it) || database_at(&self.path.join(it)).is_some();
         let sent = Vec::from_iter(dropped.range(root..).take_while(|(it, _)| it.starts_with(root)));
+        // A file that cannot be read is the same.
         let differs = |path: &Path, sha256: &str| {
-            let (mut sum, path) = (Sha256::new(), self.path.join(path));
-            fs::symlink_metadata(&path).is_ok_and(|it| it.is_file())
-                && File::open(path).and_then(|mut it| io::copy(&mut it, &mut sum)).is_ok()
-                && format!("{:x}", sum.finalize()) != sha256
+            let mut sum = Sha256::new();
+            match fs::metadata(self.path.join(path)).map(|it| it.is_file()) {
+                Ok(true) => {
+                    let read = File::open(self.path.join(path)).and_then(|mut it| io::copy(&mut it, &mut sum));
+                    read.is_ok() && format!("{:x}", sum.finalize()) != sha256
+                }
+                found => found.err().is_none_or(|it| it.kind() == io::ErrorKind::NotFound),
+            }
         };
-        if let Some((path, _)) = sent.iter().find(|(path, it)| !is_exempt(path) && differs(path, &it.sha256)) {
+        let is_own =
+            |path: &Path, it: &pb::DroppedFile| !is_exempt(path) && (!it.was_tracked || self.path.join(path).exists());
+        if let Some((path, _)) = sent.iter().find(|(path, it)| is_own(path, it) && differs(path, &it.sha256)) {
             return Some(path.to_path_buf());
         }
         let is_known = |it: &Path| is_exempt(it) || dropped.contains_key(it) || self.path.join(it).is_symlink();
-        let is_comparable = !has_more && sent.iter().any(|(path, _)| !is_exempt(path));
-        is_comparable.then(|| first_file(&self.path, root, &is_known).ok()?)?
+        if has_more || is_known(root) {
+            return None;
+        }
+        // A build may also leave its files beside their sources.
+        let is_alike = |it: &Path| {
+            root.extension().is_some() && (it.parent(), it.extension()) == (root.parent(), root.extension())
+        };
+        match self.path.join(root).is_dir() {
+            true => sent
+                .iter()
+                .any(|(path, it)| is_own(path, it))
+                .then(|| first_file(&self.path, root, &is_known).ok()?)?,
+            false => dropped.keys().any(|it| is_alike(it) && self.met.ignored.contains(*it)).then(|| root.to_owned()),
+        }
     }
 
-    /// What the merge would remove, although the user has only told Git to ignore it.
-    fn newly_ignored(&self, dropped: &Dropped<'_>) -> io::Result<BTreeSet<PathBuf>> {
+    /// What the merge would remove, although Git ignores it. Returns what stays, and what may have been removed on purpose.
+    fn newly_ignored(&self, dropped: &Dropped<'_>) -> io::Result<(BTreeSet<PathBuf>, BTreeSet<PathBuf>)> {
         let removed = dropped.iter().filter(|(_, it)| it.is_removed && !self.sent.overwrites).map(|(path, _)| *path);
-        let (here, others): (Vec<_>, Vec<_>) =
-            removed.partition(|path| path.ancestors().any(|it| self.met.ignored.contains(it)));
+        let is_ignored_here =
+            |path: &&Path| path.ancestors().any(|it| self.met.ignored.contains(it)) && self.path.join(path).exists();
+        let (mut kept, others): (Vec<_>, Vec<_>) = removed.partition(is_ignored_here);
         let is_plain = |path: &&Path| {
             path.ancestors().skip(1).all(|it| it.file_name().is_none() || !self.path.join(it).is_symlink())
         };
-        let mut ignored = would_ignore(&self.path, &Vec::from_iter(others.iter().copied().filter(is_plain)))?;
-        let with_code =
-            BTreeSet::from_iter(others.iter().filter(|it| !ignored.contains(**it)).flat_map(|it| it.ancestors()));
-        ignored.extend(here.into_iter().map(Path::to_owned));
+        // A project that tracks ignored files beside them removes such files too.
+        let parents = BTreeSet::from_iter(others.iter().map(|it| it.parent()));
+        let tracked = self.met.statuses.iter().filter(|(path, it)| it.is_tracked() && parents.contains(&path.parent()));
+        let tracked = Vec::from_iter(tracked.map(|(path, _)| path.as_path()).filter(|it| !is_placeholder(it)));
+        let ignored =
+            would_ignore(&self.path, &Vec::from_iter(others.iter().copied().filter(is_plain).chain(tracked.clone())))?;
+        let forced = BTreeSet::from_iter(tracked.iter().filter(|it| ignored.contains(**it)).map(|it| it.parent()));
+        let (mut unclear, mut with_code) = (Vec::new(), BTreeSet::new());
+        for path in others {
+            match (ignored.contains(path), dropped[path].was_tracked) {
+                (true, false) => kept.push(path),
+                (true, true) if !forced.contains(&path.parent()) => unclear.push(path),
+                _ => with_code.extend(path.ancestors()),
+            }
+        }
         let is_free =
             |it: &&Path| it.file_name().is_some() && !with_code.contains(it) && !self.met.statuses.contains_key(*it);
-        Ok(ignored.iter().filter_map(|path| Some(path.ancestors().take_while(is_free).last()?.to_owned())).collect())
+        let outermost = |path: &Path| Some(path.ancestors().take_while(is_free).last()?.to_owned());
+        Ok((kept.into_iter().filter_map(outermost).collect(), unclear.into_iter().filter_map(outermost).collect()))
     }
 
-    /// What an earlier `up` has opened to all, although others cannot read it here.
-    fn newly_private(&self, dropped: &Dropped<'_>) -> BTreeSet<PathBuf> {
+    /// The files of an earlier `up` that have other readers here than in the volume: those that are private here, and the others.
+    fn other_readers(&self, dropped: &Dropped<'_>) -> (BTreeSet<PathBuf>, BTreeSet<PathBuf>) {
         let is_private = |path: &&Path| match path.file_name().is_none() || self.met.statuses.contains_key(*path) {
-            true => self.met.private.contains(*path),
+            true => self.met.closed.contains(*path),
             false => fs::symlink_metadata(self.path.join(path)).is_ok_and(|it| is_closed(&it)),
         };
-        let open = dropped.iter().filter(|(_, it)| !it.is_private).map(|(path, _)| path);
-        open.filter_map(|path| Some(path.ancestors().filter(is_private).last()?.to_owned())).collect()
+        let (mut private, mut public) = (BTreeSet::new(), BTreeSet::new());
+        for (path, file) in dropped.iter().filter(|(path, _)| self.path.join(path).exists()) {
+            match (path.ancestors().filter(is_private).last(), file.is_private) {
+                (Some(closed), false) => _ = private.insert(closed.to_owned()),
+                (None, true) => _ = public.insert(path.to_path_buf()),
+                (Some(_), true) | (None, false) => {}
+            }
+        }
+        (private, public)
     }
 }
 
@@ -212,7 +283,8 @@ mod tests {
     };
     use std::process::Command;
 
-    /// Judges a checkout against a copy into which each of `sent` has come with the content `1`, and from which it would be removed.
+    /// Judges a checkout against a copy into which each of `sent` has come with the content `1`, and from which it would be removed. A
+    /// path that begins with `+` was tracked.
     fn judged(script: &str, sent: &[&str], kept: &[&str]) -> (String, Rules) {
         let project = tempfile::tempdir().unwrap();
         let script =
@@ -233,10 +305,11 @@ mod tests {
         };
         let sha256 = format!("{:x}", Sha256::digest("1\n"));
         let file = |path: &&str| pb::DroppedFile {
-            path: (*path).into(),
+            path: path.trim_start_matches('+').into(),
             sha256: sha256.clone(),
             is_removed: true,
-            is_private: false,
+            was_tracked: path.starts_with('+'),
+            is_private: path.starts_with("media"),
         };
         let wrong = copy.judge(&pb::MergeTrial { dropped: sent.iter().map(file).collect(), ..Default::default() });
         (wrong.unwrap().concat(), copy.sent.rules.unwrap())
@@ -249,6 +322,7 @@ mod tests {
             ("mkdir dist media; echo 1 >dist/a; echo 2 | tee .env media/p", ""),
             ("mkdir dist; echo 2 >dist/a", "./dist/a"),
             ("mkdir dist; echo 1 | tee dist/a dist/b", "./dist/b"),
+            ("mkdir dist; echo 1 >dist/b; touch dist/.gitkeep; git add -f dist/.gitkeep", "./dist/a"),
         ] {
             let said = judged(script, &["dist/a"], &[]).0;
             assert_eq!(said.split(' ').nth(1).unwrap_or_default(), differs, "{script}");
@@ -263,5 +337,18 @@ mod tests {
         let rules = judged("echo 1 >.env; chmod 600 .env; ln -s . link", &sent, &[]).1;
         assert_eq!(Vec::from_iter(rules.kept), [".env", "media", "old/.env"]);
         assert_eq!(Vec::from_iter(rules.private), [".env"]);
+        assert_eq!(Vec::from_iter(judged("mkdir media; echo 1 >media/b", &["media/b"], &[]).1.public), ["media/b"]);
+    }
+
+    #[test]
+    fn a_file_that_git_has_tracked_and_now_ignores_neither_stays_nor_goes_in_silence() {
+        for (script, is_refused, is_kept) in [
+            ("true", true, false),
+            ("mkdir dist; echo 1 >dist/a", false, true),
+            ("mkdir dist; echo 1 >dist/b; git add -f dist", false, false),
+        ] {
+            let (said, rules) = judged(script, &["+dist/a"], &[]);
+            assert_eq!((said.contains(r#"["/code/dist"]"#), !rules.kept.is_empty()), (is_refused, is_kept), "{script}");
+        }
     }
 }

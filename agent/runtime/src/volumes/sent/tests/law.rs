@@ -234,7 +234,7 @@ impl History {
             merge: Some(merge.clone()).filter(|_| !as_earlier_release),
         };
         let merged = if as_earlier_release { Ok(true) } else { copied.merge(&merge, &from, &|| true) };
-        let merged = merged.and_then(|_| copied.prepare(&merge.subpath, &start, None));
+        let merged = merged.and_then(|_| copied.prepare(&merge.subpath, &start, (0, 0), true));
         STEPS_LEFT.set(None);
         let (after, aside) =
             (read(&self.at("volume/content")), BTreeSet::from_iter(read(&self.at("volume/aside")).into_values()));

@@ -41,7 +41,7 @@ impl Deployed {
         self.mounts_of(volume).next().is_some()
     }
 
-    pub(super) fn volumes(&self) -> BTreeSet<&str> {
+    pub(crate) fn volumes(&self) -> BTreeSet<&str> {
         let mounted = self.specs.iter().flat_map(Spec::mounts).filter_map(Mount::kept_source);
         let all = mounted.chain(self.claims.iter().map(|claim| claim.volume.as_str()));
         all.filter(|volume| !self.as_sent.contains(*volume)).collect()

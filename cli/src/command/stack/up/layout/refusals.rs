@@ -51,14 +51,17 @@ impl Layout<'_> {
     pub(super) fn refuse_unsent_code(&self, path: &Path, place: &Place) -> Option<String> {
         let (local, volume) = (&self.locals[path], place.volume().filter(|_| !self.is_copy(place))?);
         let (_, target) = local.users.first().filter(|_| local.is_chosen && local.send.is_none())?;
-        let has_own_mount = |file: &Path| {
-            file.ancestors().any(|it| it.file_name().is_some() && self.locals.contains_key(&path.join(it)))
+        let is_decided = |inner: &Path| match self.places.get(inner) {
+            Some(Place::Sent) => self.locals[inner].is_read_only_in_place,
+            place => place.is_some(),
         };
+        let has_own_mount =
+            |file: &Path| file.ancestors().any(|it| it.file_name().is_some() && is_decided(&path.join(it)));
         let file = local.contents.code(path, &|it| local.keeps(it) || has_own_mount(it))?;
         let (shown, own) = (self.shown(path), self.names.shown(&path.join(&file), local.is_home));
         Some(format!(
-            "{own} cannot arrive, because {shown} is the volume {volume}, which takes no files. To send it, also mount \
-             '{own}:{}:ro'. To send nothing, write the mount as '{{type: bind, source: {shown}, target: {target}, bind: \
+            "{own} cannot arrive, because {shown} is the volume {volume}, which takes no files. To send it, add \
+             '{own}:{}:ro' to each service that mounts {shown}. To send nothing, write the mount as '{{type: bind, source: {shown}, target: {target}, bind: \
              {{x-shoal-send: none}}}}'",
             Path::new(target).join(&file).display()
         ))

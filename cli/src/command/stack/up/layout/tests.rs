@@ -442,7 +442,9 @@ fn a_file_that_a_volume_does_not_take_is_refused_until_its_user_decides() {
     let refusal = project.up(&[COPY]).unwrap_err();
     assert!(refusal.starts_with("./data/file cannot arrive"), "{refusal}");
     let [mount, instead] = [1, 3].map(|nth| refusal.split('\'').nth(nth).unwrap());
-    let both = project.up(&[("copy", &format!("volumes: ['./data:/d', '{mount}']"))]).unwrap();
+    let one = ("copy", &*format!("volumes: ['./data:/d', '{mount}']"));
+    assert!(project.up(&[one, ("other", COPY.1)]).unwrap_err().contains("each service"));
+    let both = project.up(&[one]).unwrap();
     assert_eq!(both, ["copy /d=dir-data", "copy /d/file=sent"]);
     assert!(!project.notes.contains("warning"), "{}", project.notes);
     assert_eq!(project.up(&[("copy", &format!("volumes: [{instead}]"))]).unwrap(), ["copy /d=dir-data"]);
@@ -457,6 +459,7 @@ fn a_directory_in_a_copy_is_sent_by_itself_if_no_task_can_write_to_it() {
     assert_eq!(project.up(&[web]).unwrap(), ["web /code=copy-/content", "web /code/dist=sent"]);
     project.has.pop();
     assert!(project.up(&[web]).unwrap_err().contains("./dist does not exist"));
+    project.cluster.specs[0].container.mounts[1] = Mount::new(MountSource::Sent("files".to_owned()), "/code/dist");
     assert!(project.up(&[web, worker]).unwrap_err().contains("would lose its files"));
 }
 
