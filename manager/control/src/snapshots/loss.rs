@@ -4,6 +4,7 @@ use shoal_common::{
     Timestamp,
     data::SlotName,
     node::{Availability, Liveness},
+    task::TaskState,
 };
 use shoal_state::{Data, Service, State};
 use std::time::Duration;
@@ -37,8 +38,14 @@ fn is_lost_with_host(state: &State, service: &Service, (slot, data): (&SlotName,
     let Some((node, after)) = node.zip(policy.recover_after) else { return false };
     let Some(record) = state.snapshots.slots.get(slot) else { return false };
     let was_in_time = |(_, ordered): &(_, Timestamp)| Some(node.liveness_since.since(*ordered)) <= policy.late_after();
-    // A host that was drained and then switched off is expected back, and has writes that no snapshot has.
-    let lacks_last_snapshot = node.availability == Availability::Drain && record.stopped.is_some();
+    // A host that was drained and then switched off is expected back, and has writes that no snapshot has. A host that has
+    // failed while its task ran is not, even if a user drains it afterwards.
+    let has_failed = || {
+        let mut tasks =
+            state.tasks_of_service(service.id).filter(|it| it.slot == slot.slot && it.node == Some(node.id));
+        tasks.any(|it| it.status.state == TaskState::Orphaned && it.status.since >= node.liveness_since)
+    };
+    let lacks_last_snapshot = node.availability == Availability::Drain && record.stopped.is_some() && !has_failed();
     node.silent_for >= after
         && record.newest.as_ref().is_some_and(was_in_time)
         && !lacks_last_snapshot

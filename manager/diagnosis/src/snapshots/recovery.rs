@@ -71,7 +71,22 @@ pub fn undone(state: &State, slot: &SlotName) -> pb::SnapshotProgress {
 /// others goes on. The client fails if there is any.
 pub(super) fn last_snapshots(state: &State, slots: &[SlotName], progress: &mut pb::SnapshotProgress) {
     for slot in slots {
-        let Some((stopped, record)) = last::awaited(state, slot).zip(state.snapshots.slots.get(slot)) else { continue };
+        let awaited = last::awaited(state, slot).zip(state.snapshots.slots.get(slot));
+        if awaited.is_none() && last::writer(state, slot).is_none() {
+            continue;
+        }
+        if let Some((_, data, _)) = state.snapshot_data(slot).find(|(_, data, _)| !state.is_up(data.node)) {
+            progress.warnings.push(format!(
+                "no snapshot has the last writes of {slot}: {} is down (if it is gone for good, 'shoal snapshot restore \
+                 {slot}' goes on with the newest snapshot)",
+                data.host
+            ));
+            continue;
+        }
+        let Some((stopped, record)) = awaited else {
+            progress.notes.push(format!("{slot}: waiting for the end of its task"));
+            continue;
+        };
         let creation = || state.snapshots.repository_of(&slot.service)?.attempt(Upkeep::Create).error.clone();
         let failure = match state.snapshots.writable() {
             None => Some("the cluster does not write to its repositories".to_owned()),

@@ -154,7 +154,7 @@ pub struct SlotSnapshots {
     /// The host on which the last restore has failed.
     pub failed_on: Option<NodeId>,
     pub restored: Option<Restored>,
-    /// The entry in which its task has ended as planned, until a later snapshot or the next task.
+    /// The entry in which its task has ended, until a later snapshot or the next task. Below level 9, only a planned end counts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<LogIndex>,
     /// What the newest snapshot has. `None` if that has no tags.

@@ -4,10 +4,11 @@ use shoal_common::{
     NodeId,
     inventory::Inventory,
     node::{Availability, Liveness},
+    task::TaskState,
 };
 use shoal_control::{
     Leases,
-    snapshots::{check_undo, decide},
+    snapshots::{check_undo, decide, last},
 };
 use shoal_state::{Founder, SnapshotChange};
 use std::time::Duration;
@@ -159,4 +160,47 @@ fn a_drained_host_is_given_up_only_if_a_snapshot_has_its_last_writes() {
         world.wait(3 * MINUTE);
         assert_eq!(world.host_of("queue") == host, error.is_some());
     }
+}
+
+#[test]
+fn a_drain_is_followed_by_a_snapshot_if_the_task_has_ended_by_itself_before() {
+    for end in [TaskState::Failed, TaskState::Complete] {
+        let mut world = World::new();
+        world.wait(MOMENT);
+        let task = world.lab.in_slot(world.id("db"), 1).id;
+        world.lab.report(task, end);
+        assert_eq!(last::awaited(&world.lab.state, &slot("db")), None, "{end:?}");
+        world.lab.availability(world.host_of("db"), Availability::Drain);
+        assert!(world.orders_snapshot(), "{end:?}");
+    }
+}
+
+#[test]
+fn a_silent_host_that_is_drained_owes_a_last_snapshot_until_it_returns() {
+    let mut world = World::new();
+    world.wait(MOMENT);
+    let host = world.host_of("db");
+    let is_owed = |world: &World| {
+        last::awaited(&world.lab.state, &slot("db")).is_some() || last::writer(&world.lab.state, &slot("db")).is_some()
+    };
+    world.lab.liveness(host, Liveness::Down);
+    world.lab.drain(host, false);
+    assert!(is_owed(&world));
+    world.wait(MOMENT);
+    assert!(is_owed(&world));
+    world.lab.liveness(host, Liveness::Ready);
+    assert!(world.orders_snapshot());
+    world.wait(MOMENT);
+    assert!(!is_owed(&world));
+}
+
+#[test]
+fn the_drain_of_a_host_that_has_failed_prevents_no_recovery() {
+    let mut world = World::new();
+    world.wait(MOMENT);
+    let host = world.host_of("queue");
+    world.lab.liveness(host, Liveness::Down);
+    world.lab.drain(host, false);
+    world.wait(3 * MINUTE);
+    assert_ne!(world.host_of("queue"), host);
 }

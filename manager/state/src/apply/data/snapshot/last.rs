@@ -1,7 +1,9 @@
-//! Notes which slots have stopped as planned, and have no snapshot of what they wrote last.
+//! Notes which slots have stopped, and have no snapshot of what they wrote last.
 
-use shoal_common::task::{DesiredState, TaskState};
-use std::sync::Arc;
+use shoal_common::{
+    Level,
+    task::{DesiredState, TaskState},
+};
 
 use crate::{
     command::Entry,
@@ -15,12 +17,11 @@ impl State {
         if self.level < migration::GUARDS_RESTORES {
             return;
         }
-        let is_placed = |task: &Arc<Task>| task.node.is_some() && !task.status.state.is_terminal();
         let mut notes = Vec::new();
         for row in before.tasks.diff(&self.tasks) {
             let [old, Some(task)] = sides(&row) else { continue };
-            match (old.is_some_and(is_placed), is_placed(task)) {
-                (true, false) if self.is_planned_stop(task) => notes.push((task.slot_name(), Some(entry.index))),
+            match (old.is_some_and(|old| is_placed(old)), is_placed(task)) {
+                (true, false) if self.leaves_data(task) => notes.push((task.slot_name(), Some(entry.index))),
                 (false, true) => notes.push((task.slot_name(), None)),
                 _ => {}
             }
@@ -38,13 +39,25 @@ impl State {
         }
     }
 
-    /// Whether a task that has just ended was asked to, and leaves volumes with a schedule behind.
+    /// Whether a task that has just ended leaves volumes with a schedule behind, and no task follows on a host.
+    fn leaves_data(&self, task: &Task) -> bool {
+        let is_last = || match self.level >= Level::V0_5 {
+            true => !self.tasks_of_service(task.service).any(|it| it.slot == task.slot && is_placed(it)),
+            false => self.is_planned_stop(task),
+        };
+        self.services.get(&task.service).is_some_and(|service| service.spec.snapshots.interval().is_some())
+            && self.snapshot_data(&task.slot_name()).next().is_some()
+            && is_last()
+    }
+
     fn is_planned_stop(&self, task: &Task) -> bool {
         let next = self.slots.get(&(task.service, task.slot)).and_then(|id| self.tasks.get(id));
-        self.services.get(&task.service).is_some_and(|service| service.spec.snapshots.interval().is_some())
-            && task.desired == DesiredState::Shutdown
+        task.desired == DesiredState::Shutdown
             && task.status.state != TaskState::Orphaned
             && next.is_none_or(|next| next.node.is_none())
-            && self.snapshot_data(&task.slot_name()).next().is_some()
     }
+}
+
+fn is_placed(task: &Task) -> bool {
+    task.node.is_some() && !task.status.state.is_terminal()
 }
