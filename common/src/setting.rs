@@ -34,7 +34,7 @@ pub const LAST_TASKS: List = List("shoal.stopped.tasks");
 pub const KEEP: Paths = Paths("x-shoal-keep");
 /// On a service: the paths whose volumes without a name end with each task. The managers turn them into mounts.
 pub const DISPOSABLE: Paths = Paths("x-shoal-disposable");
-/// On a service: the volumes and directories that a change may take from its slots.
+/// On a service: the volumes and directories that a change may take from its slots, or `snapshots` for a shorter `keep`.
 pub const GIVES_UP: Paths = Paths("x-shoal-gives-up");
 /// On a service: the volumes and directories to which it may write beside another one. Docker's clients have no `bind-data`.
 pub const SHARES: Paths = Paths("x-shoal-shares");

@@ -1,26 +1,59 @@
-//! New schedules that would not save the data, and changes that leave data with fewer snapshots.
+//! Schedules that would not save the data, and changes that leave data with fewer snapshots.
 
 use humantime::format_duration;
-use shoal_common::{Invalid, Name, service::SnapshotPolicy};
+use shoal_common::{
+    Invalid, Name,
+    service::{ServiceSpec, SnapshotPolicy},
+    setting::GIVES_UP,
+};
 use shoal_state::{Service, State};
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 use super::renamed;
 use crate::snapshots::coverage;
 
-/// Refuses a schedule that the `old` version did not have. A restored cluster has a repository, although it only reads it.
+/// The item of `x-shoal-gives-up` that permits a shorter `keep`.
+const SNAPSHOTS: &str = "snapshots";
+
+/// Refuses a change after which data lacks snapshots that its user counts on.
 pub(super) fn ineffective(old: Option<&Service>, new: &Service, state: &State) -> Option<Invalid> {
-    let spec = &new.spec;
-    let is_new = old.is_none_or(|old| old.spec.snapshots.interval().is_none()) && spec.one_off_of().is_none();
-    spec.snapshots.interval().filter(|_| is_new)?;
-    let why = match state.snapshots.setup {
-        Some(_) => coverage::gap(state, spec)?,
-        None => "it has a schedule of snapshots, and the cluster has no repository for them; an admin creates one with 'shoal \
-                 snapshot setup URL'. To run without snapshots, write 'x-shoal-snapshots: {every: 0}', or give \
-                 '--snapshot-every 0'"
-            .to_owned(),
-    };
-    Some(Invalid::because("service", &spec.name, why))
+    let why = unsaved(old, &new.spec, state).or_else(|| expiring(old, new, state))?;
+    Some(Invalid::because("service", &new.spec.name, why))
+}
+
+/// Judges only what the `old` version did not have. A restored cluster has a repository, although it only reads it.
+fn unsaved(old: Option<&Service>, spec: &ServiceSpec, state: &State) -> Option<String> {
+    spec.snapshots.interval().filter(|_| spec.one_off_of().is_none())?;
+    // The claims of a renamed service have its new name.
+    let scheduled = old.filter(|old| old.spec.snapshots.interval().is_some());
+    let scheduled = scheduled.map(|old| ServiceSpec { name: spec.name.clone(), ..old.spec.clone() });
+    if scheduled.is_none() && state.snapshots.setup.is_none() {
+        let why = "it has a schedule of snapshots, and the cluster has no repository for them; an admin creates one with 'shoal \
+                   snapshot setup URL'. To run without snapshots, write 'x-shoal-snapshots: {every: 0}', or give \
+                   '--snapshot-every 0'";
+        return Some(why.to_owned());
+    }
+    let known = scheduled.as_ref().map(|old| coverage::left_out(state, old)).unwrap_or_default();
+    let is_known = |source: &str| known.iter().any(|it| Path::new(it) == Path::new(source));
+    coverage::gap(state, spec).filter(|_| !coverage::left_out(state, spec).into_iter().all(is_known))
+}
+
+/// Only the repository lists the snapshots, so its age stands for that of the oldest.
+fn expiring(old: Option<&Service>, new: &Service, state: &State) -> Option<String> {
+    let (name, keep) = (&new.spec.name, new.spec.snapshots.retention()?);
+    let was = old.map(|old| &old.spec.snapshots).or_else(|| state.former_snapshots(name))?;
+    let is_shorter = was.retention().is_none_or(|was| keep < was);
+    let has_older = state.snapshots_since(name).is_some_and(|since| new.updated.since(since) > keep);
+    let is_given_up = GIVES_UP.items(&new.spec.labels).any(|it| it == SNAPSHOTS);
+    (is_shorter && has_older && !is_given_up).then(|| {
+        format!(
+            "it may have snapshots that are older than {}, and the next prune would delete them; give a longer 'keep' or \
+             '--snapshot-keep'. To delete them, add 'x-shoal-gives-up: [{SNAPSHOTS}]' to the service, or the label \
+             {}={SNAPSHOTS}",
+            shown(keep),
+            GIVES_UP.key()
+        )
+    })
 }
 
 /// What the service loses against its `old` version, or against a removed service whose data it finds.

@@ -5,21 +5,26 @@ use shoal_common::{
     service::{Mount, ServiceSpec},
     setting::NO_SNAPSHOTS,
 };
-use shoal_state::State;
+use shoal_state::{Service, State};
 use std::{collections::BTreeSet, path::Path};
 
 /// Files that many services mount without `ro`.
 const TIME_ZONE: [&str; 2] = ["/etc/localtime", "/etc/timezone"];
 
-/// Names that data, and the remedies. `None` if there is none.
-pub fn gap(state: &State, spec: &ServiceSpec) -> Option<String> {
+/// The directories and volumes that have such data.
+pub(crate) fn left_out<'s>(state: &State, spec: &'s ServiceSpec) -> BTreeSet<&'s str> {
     let is_labelled = |source: &&str| NO_SNAPSHOTS.items(&spec.labels).any(|it| Path::new(it) == Path::new(source));
     let written = spec.mounts().filter(|it| !it.read_only && !it.volume.anywhere && it.bind.data.is_none());
     let sources = written.filter_map(|mount| match mount.host_source() {
         Some(_) => directory(state, mount),
         None => mount.kept_source().filter(|_| has_own_file_system(state, spec, mount)),
     });
-    let sources = BTreeSet::from_iter(sources.filter(|it| !is_labelled(it)));
+    sources.filter(|it| !is_labelled(it)).collect()
+}
+
+/// Names that data, and the remedies. `None` if there is none.
+pub fn gap(state: &State, spec: &ServiceSpec) -> Option<String> {
+    let sources = left_out(state, spec);
     if sources.is_empty() {
         return None;
     }
@@ -27,11 +32,30 @@ pub fn gap(state: &State, spec: &ServiceSpec) -> Option<String> {
     let labelled = Vec::from_iter(NO_SNAPSHOTS.items(&spec.labels).chain(sources)).join(",");
     Some(format!(
         "the snapshots of {} leave out {all}, because they include only plain volumes. Keep that data in a named volume, or \
-         mount it read-only. If it needs no snapshots, add 'bind: {{x-shoal-data: local}}' or 'bind-data=local' to a bind \
-         mount ('shared' for a network share, 'none' for a single file), or give the service the label {}={labelled}",
+         mount it read-only. If it needs no snapshots, give the service the label {}={labelled}",
         spec.name,
         NO_SNAPSHOTS.key()
     ))
+}
+
+/// Says that the schedule of a running service has no volume to save. Files often give one schedule to all of their services,
+/// so it is enough that one of them has a volume.
+pub fn lacks_volume(state: &State, service: &Service) -> Option<String> {
+    let has_volume = |it: &Service| {
+        it.spec.mounts().any(|mount| mount.snapshot_source().is_some())
+            || !state.snapshot_slots(it).is_empty()
+            || !state.unwritten(it).is_empty()
+    };
+    let of_stack = service.owner.iter().flat_map(|owner| state.services_of_stack(&owner.stack));
+    let mut alike = of_stack.filter(|it| it.spec.snapshots == service.spec.snapshots).chain([service]);
+    let runs = service.spec.one_off_of().is_none() && state.tasks_of_service(service.id).any(|task| task.is_serving());
+    (runs && !alike.any(has_volume)).then(|| {
+        format!(
+            "{} has a schedule of snapshots, and no volume that they include. Keep its data in a named volume, or write \
+             'x-shoal-snapshots: {{every: 0}}'",
+            service.spec.name
+        )
+    })
 }
 
 /// Hosts check a path only once a service mounts it. Until then it counts as a directory, unless its name says otherwise.

@@ -1,13 +1,13 @@
-//! A new schedule of snapshots saves the data of its service, or is refused.
+//! A schedule of snapshots saves the data of its service, or is refused.
 
 use shoal_common::{
     directory::DataKind,
     file::Content,
     service::{Mount, ServiceSpec},
-    snapshot::{Access, PASSWORD},
+    snapshot::{Access, PASSWORD, RepositoryName},
 };
-use shoal_control::snapshots::coverage::gap;
-use shoal_state::{Command, SnapshotChange};
+use shoal_control::snapshots::coverage::{gap, lacks_volume};
+use shoal_state::{Command, SnapshotChange, Upkeep};
 use std::time::Duration;
 
 use crate::{
@@ -81,4 +81,52 @@ fn a_deployed_schedule_keeps_deploying_and_a_rollback_brings_it_back() {
     up(&mut lab, &[&service("shop_web", 1, Vec::new())]);
     change(&mut lab, rollback()).unwrap();
     assert!(lab.service(id(&lab, "shop_db")).spec.snapshots.interval().is_some());
+}
+
+#[test]
+fn a_scheduled_service_gets_no_further_directory_that_its_snapshots_leave_out() {
+    let (mut lab, mut spec) = (with_repository(1), db(1, Some(bind("/srv/files", None))));
+    up(&mut lab, &[&db(1, None)]);
+    let refusal = change(&mut lab, deploy(&[&spec], true)).unwrap_err();
+    assert!(refusal.contains("leave out /srv/files") && !refusal.contains("x-shoal-data"), "{refusal}");
+    let (key, value) = refusal.rsplit(' ').next().unwrap().split_once('=').unwrap();
+    spec.labels.insert(key.to_owned(), value.to_owned());
+    change(&mut lab, deploy(&[&spec], true)).unwrap();
+}
+
+#[test]
+fn a_schedule_needs_a_volume_in_one_of_the_services_that_share_it() {
+    let mut web = service("shop_web", 1, Vec::new());
+    web.container.labels.insert(shoal_common::label::STACK.to_owned(), "shop".to_owned());
+    web.snapshots = db(1, None).snapshots;
+    for (hours, lacks) in [(1, false), (0, true)] {
+        let mut lab = with_repository(1);
+        up(&mut lab, &[&web, &db(hours, None)]);
+        assert_eq!(lacks_volume(&lab.state, lab.service(id(&lab, "shop_web"))).is_some(), lacks);
+    }
+}
+
+#[test]
+fn a_shorter_keep_expires_snapshots_only_if_the_user_gives_them_up() {
+    const DAY: Duration = Duration::from_secs(24 * 3600);
+    let kept = |days: u32| {
+        let mut spec = db(1, None);
+        spec.snapshots.keep = Some(DAY * days);
+        spec
+    };
+    let mut lab = with_repository(1);
+    up(&mut lab, &[&kept(365)]);
+    // The second attempt follows a setup with new keys.
+    for _ in 0..2 {
+        let (repository, begun) = (RepositoryName::Service("shop_db".parse().unwrap()), lab.state.applied);
+        lab.propose(SnapshotChange::Finish { repository, step: Upkeep::Create, begun, error: None }.into()).unwrap();
+        lab.pass(DAY * 5);
+    }
+    change(&mut lab, deploy(&[&kept(30)], true)).unwrap();
+    let mut short = kept(7);
+    let refusal = change(&mut lab, deploy(&[&short], true)).unwrap_err();
+    let (key, value) = refusal.rsplit(' ').next().unwrap().split_once('=').unwrap();
+    short.labels.insert(key.to_owned(), value.to_owned());
+    change(&mut lab, deploy(&[&short], true)).unwrap();
+    change(&mut lab, deploy(&[&kept(7)], true)).unwrap();
 }

@@ -151,7 +151,7 @@ fn checked(state: &State, entry: LogIndex, progress: &mut pb::SnapshotProgress) 
     }
     let mut gaps = Vec::new();
     for service in state.services.values().filter(|it| it.spec.snapshots.interval().is_some()) {
-        gaps.extend(coverage::gap(state, &service.spec));
+        gaps.extend(coverage::gap(state, &service.spec).or_else(|| coverage::lacks_volume(state, service)));
         let (name, repository) = (&service.spec.name, state.snapshots.repository_of(&service.spec.name));
         let why =
             repository.filter(|it| it.created().is_none()).and_then(|it| it.attempt(Upkeep::Create).error.clone());

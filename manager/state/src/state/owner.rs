@@ -65,6 +65,14 @@ impl State {
         self.former_services_of(name).find_map(|(_, former)| former.snapshots.as_ref())
     }
 
+    /// From when on the repository of this name may have snapshots. It outlives its services.
+    pub fn snapshots_since(&self, name: &Name) -> Option<Timestamp> {
+        self.snapshots.setup.as_ref()?;
+        let removed = self.former_services_of(name).filter(|(_, former)| former.snapshots.is_some());
+        let created = self.snapshots.repository_of(name).and_then(|it| it.created());
+        removed.map(|(_, former)| former.created).chain(created).min()
+    }
+
     /// The owner of the task's service, for as long as the task may run.
     pub fn owner_of_task(&self, task: &Task) -> Option<&Owner> {
         let removed = || self.removed.get(&task.service).map(AsRef::as_ref);

@@ -133,7 +133,7 @@ impl Repository {
         self.attempts.get(&step).unwrap_or(&NONE)
     }
 
-    /// When the repository was created, or found by a setup.
+    /// When the repository was created, or found by a setup. From level 9 on, a later setup does not change it.
     pub fn created(&self) -> Option<Timestamp> {
         self.attempt(Upkeep::Create).succeeded
     }

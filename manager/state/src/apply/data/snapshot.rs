@@ -7,7 +7,7 @@ mod undo;
 
 use sha2::{Digest as _, Sha256};
 use shoal_common::{
-    Invalid, LogIndex, NodeId,
+    Invalid, Level, LogIndex, NodeId,
     data::{SlotName, VolumeInstanceId},
     file::Content,
     snapshot::{Access, OrderStatus, RepositoryName, Snapshot, SnapshotOrder, Work},
@@ -100,8 +100,13 @@ impl State {
             SnapshotChange::Finish { repository, step, begun, error } => {
                 // A step that began before the setup may have concerned another location.
                 if *begun >= since && self.is_wanted_repository(repository) {
+                    // A repository keeps its age when a setup opens it again.
+                    let keeps_age = self.level >= Level::V0_5 && *step == Upkeep::Create;
                     let repository = self.snapshots.repository(repository);
-                    repository.attempts.entry(*step).or_default().end(*begun, entry.at, error.clone());
+                    let created = repository.created().filter(|_| keeps_age);
+                    let attempt = repository.attempts.entry(*step).or_default();
+                    attempt.end(*begun, entry.at, error.clone());
+                    attempt.succeeded = created.or(attempt.succeeded);
                     repository.is_pruning &= *step != Upkeep::Prune;
                 }
             }
