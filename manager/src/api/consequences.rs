@@ -8,7 +8,7 @@ use shoal_control::{Consequences, Intent};
 use shoal_diagnosis::exposure;
 use shoal_rt::clock;
 use shoal_state::{Command, StackSpec, State};
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use super::{
     caller::{Caller, CallerState},
@@ -94,23 +94,30 @@ pub(super) async fn need_volumes(
     command: &Command,
     names: &[String],
 ) -> Result<(), Refusal> {
-    let names: Vec<VolumeName> = names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
+    let names: BTreeSet<VolumeName> = names.iter().map(|name| name.parse()).collect::<Result<_, _>>()?;
     let missing = |state: &State| {
         let is_claimed = |name: &VolumeName| state.claims.values().any(|claim| claim.source == name.as_str());
-        names.iter().find(|name| !state.volumes.values().any(|has| has.contains_key(*name)) && !is_claimed(name))
+        let exists = |name: &VolumeName| state.volumes.values().any(|has| has.contains_key(name)) || is_claimed(name);
+        Vec::from_iter(names.iter().filter(|name| !exists(name)).map(ToString::to_string))
     };
     let state = caller.read_here(manager);
     // A caller who may not mount the volume must not learn whether it exists.
-    if missing(state.whole()).is_none() || try_for(&state, caller, command.clone(), clock::now()).is_err() {
+    if missing(state.whole()).is_empty() || try_for(&state, caller, command.clone(), clock::now()).is_err() {
         return Ok(());
     }
     let mut states = manager.consensus.state();
-    let is_reported = async { states.wait_for(|state| missing(state).is_none()).await.is_ok() };
+    let is_reported = async { states.wait_for(|state| missing(state).is_empty()).await.is_ok() };
     let _ = tokio::time::timeout(REPORT_TIMEOUT, is_reported).await;
-    let Some(name) = missing(caller.read_here(manager).whole()) else { return Ok(()) };
+    let absent = missing(caller.read_here(manager).whole());
+    if absent.is_empty() { Ok(()) } else { Err(not_created(&absent).into()) }
+}
+
+fn not_created(volumes: &[String]) -> Invalid {
+    let (field, it) = if volumes.len() == 1 { ("volume", "it") } else { ("volumes", "them") };
+    let commands = Vec::from_iter(volumes.iter().map(|name| format!("'shoal volume create {name}'"))).join(", ");
     let why = format!(
-        "the file calls it external, and no host has it; create it with 'shoal volume create {name}' or 'shoal volume \
-         import', or remove 'external: true'"
+        "the file calls {it} external, and no host has {it}; create {it} with {commands} or 'shoal volume import', or \
+         remove 'external: true'"
     );
-    Err(Invalid::because("volume", name, why).into())
+    Invalid::because(field, volumes.join(", "), why)
 }

@@ -181,8 +181,8 @@ services:
     deploy: {replicas: 2}
   all: {<<: *usual, volumes: ["./data:/all"], deploy: {placement: {constraints: [node.hostname == m1]}}}
   copy: {<<: *usual, volumes: ["~/tables:/a:ro", "./data:/b:ro"], profiles: [copy]}
-  audit: {<<: *usual, volumes: ["ledger:/l"], profiles: [audit]}
-volumes: {ledger: {external: true}}
+  audit: {<<: *usual, volumes: ["ledger:/l", "journal:/j"], profiles: [audit]}
+volumes: {ledger: {external: true}, journal: {external: true}}
 "#;
 
 #[test]
@@ -205,7 +205,10 @@ fn one_directory_stays_one_for_replicas_readers_checkouts_and_a_renamed_service(
         };
         up("shop", "db", "node.hostname == w1", "")?.success()?;
         sees("shop_all.1", "ls /all/uploads", "app1 app2")?;
-        has(&up("shop", "db", "", "--profile audit")?.failure(2)?, "no host has it")?;
+        has(
+            &up("shop", "db", "", "--profile audit")?.failure(2)?,
+            "'shoal volume create journal', 'shoal volume create ledger'",
+        )?;
         has(&up("shop", "db", "", "--profile copy")?.failure(2)?, "'shoal volume move shop_dir-home-tables --to m1'")?;
 
         has(&up("src/shop", "pg", "", "")?.failure(4)?, "in use by service shop_db")?;
