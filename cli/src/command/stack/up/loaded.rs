@@ -43,10 +43,7 @@ pub(super) async fn outdated(
 async fn is_outdated(client: &Client, service: &str, image: &str, is_job: bool) -> bool {
     let mut hosts: BTreeMap<u64, Vec<pb::Asked>> = BTreeMap::new();
     let all = tasks(client, service, "").await.unwrap_or_default();
-    // The container of a job's last task stays for some minutes after its end.
-    let last = all.iter().map(|it| it.id).max().filter(|_| is_job);
-    for task in all.iter().filter(|it| !it.is_unknown && last.map_or(it.is_up(), |last| it.id == last && it.node != 0))
-    {
+    for task in compared(&all, image, is_job) {
         hosts.entry(task.node).or_default().push(pb::Asked { container: task.id, ..Default::default() });
     }
     let each = hosts.into_iter().take(HOSTS_ASKED).map(|(node, containers)| async move {
@@ -58,4 +55,23 @@ async fn is_outdated(client: &Client, service: &str, image: &str, is_job: bool) 
         described.containers.into_iter().filter_map(|it| it.image?.image).find(|own| own.id != named.id)
     });
     join_all(Vec::from_iter(each)).await.iter().any(Option::is_some)
+}
+
+/// The tasks that show which image the name stood for. A task that has outlasted a failed update may have another name.
+fn compared<'t>(all: &'t [pb::Task], image: &str, is_job: bool) -> Vec<&'t pb::Task> {
+    // The container of a job's last task stays for some minutes after its end.
+    let last = all.iter().map(|it| it.id).max().filter(|_| is_job);
+    let known = all.iter().filter(|it| it.image == image && !it.is_unknown);
+    known.filter(|it| last.map_or(it.is_up(), |last| it.id == last && it.node != 0)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_of_another_image_is_not_compared() {
+        let all = [pb::Task { id: 1, node: 1, image: "bb:1".to_owned(), ..Default::default() }];
+        assert_eq!(["bb:1", "bb:2"].map(|image| compared(&all, image, true).len()), [1, 0]);
+    }
 }
