@@ -1,10 +1,10 @@
 //! Stops the tasks that a drain cannot move. The orchestrator moves the others, and ends those that they may need until then.
 
 use shoal_common::{NodeId, node::Availability};
-use shoal_control::drain::{Stopped, commands, stopped};
+use shoal_control::drain::{Stopped, commands, starts_once, stopped};
 use shoal_proto::pb;
 use shoal_rt::clock;
-use shoal_state::{Node, Proposal, State, Task};
+use shoal_state::{Node, Proposal, State};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Manager, refusal::Refusal};
@@ -40,8 +40,11 @@ pub(crate) async fn stop_tasks(manager: &Manager, node: NodeId, stops: Stops) ->
 /// The tasks of the node that start once, so that its leave would fail them. This needs no quorum, because a leave needs none.
 pub(crate) fn running_jobs(manager: &Manager, node: NodeId) -> Vec<String> {
     let state = manager.consensus.state().borrow().clone();
-    let starts_once = |task: &Task| state.services.get(&task.service).is_some_and(|it| it.spec.starts_once());
-    state.tasks_of_node(node).filter(|task| task.is_live() && starts_once(task)).map(|task| task.name()).collect()
+    state
+        .tasks_of_node(node)
+        .filter(|task| task.is_live() && starts_once(&state, task))
+        .map(|task| task.name())
+        .collect()
 }
 
 fn unmovable<'a>(state: &'a State, node: &Node) -> Vec<Stopped<'a>> {
@@ -52,6 +55,8 @@ fn unmovable<'a>(state: &'a State, node: &Node) -> Vec<Stopped<'a>> {
     let reasons = services.flat_map(|service| shoal_control::explain(service, state, clock::now()));
     let mut blocked: BTreeMap<_, _> = reasons.filter(|(_, reason)| reason.is_blocked).collect();
     tasks.iter().for_each(|tied| drop(blocked.remove(&tied.task.id)));
-    tasks.extend(live().filter_map(|task| Some(Stopped { task, why: blocked.remove(&task.id)?.text, is_last: false })));
+    tasks.extend(live().filter_map(|task| {
+        Some(Stopped { task, why: blocked.remove(&task.id)?.text, is_last: false, is_final: false })
+    }));
     tasks
 }

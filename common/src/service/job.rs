@@ -23,6 +23,15 @@ impl<N> ServiceSpec<N> {
         self.job.is_some() && self.restart.condition == RestartCondition::None
     }
 
+    /// Whether this looks like a migration that no service waits for: it is no job and no server, and has one replica without
+    /// restarts.
+    pub fn may_be_migration(&self) -> bool {
+        self.job.is_none()
+            && self.restart.condition == RestartCondition::None
+            && self.mode == (Mode::Replicated { replicas: 1 })
+            && !self.is_server()
+    }
+
     /// For a user who has given a part of a restart policy, but no condition.
     pub fn allow_restarts(&mut self) {
         if self.starts_once() {

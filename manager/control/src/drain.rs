@@ -4,10 +4,13 @@
 //! is left to the orchestrator, which ends it when those have gone. The log records which these are: a task that only a later
 //! change ties to the node stays, because nobody was told that it would stop.
 
-use shoal_common::{NodeId, task::Slot};
+use shoal_common::{
+    Level, NodeId,
+    task::{DesiredState, Slot, TaskState},
+};
 use shoal_state::{Command, Node, State, Task, TaskChange};
 
-use crate::{draft::entries, scheduler::filter};
+use crate::{board::TaskView, draft::entries, scheduler::filter};
 
 /// A task that a drain of its node stops.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,24 +20,52 @@ pub struct Stopped<'a> {
     pub why: String,
     /// Whether it ends only after the tasks that may need it have moved.
     pub is_last: bool,
+    /// Whether its slot gets no other task until a user asks for one.
+    pub is_final: bool,
 }
 
-/// The live tasks that data, constraints or a global service tie to the node, but for jobs that start once, which finish
+/// The live tasks that data, constraints or a global service tie to the node, but for those that start once, which finish
 /// there. With `force`: all of its live tasks.
 pub fn stopped<'a>(state: &'a State, node: &Node, force: bool) -> Vec<Stopped<'a>> {
     let live = state.tasks_of_node(node.id).filter(|task| task.is_live());
-    let why = |task| tie(state, node, task).or_else(|| force.then(|| "the drain is forced".to_owned()));
+    let is_final = |task| is_lone_run(state, task);
+    let forced =
+        |task| if is_final(task) { "the drain is forced, and it starts only once" } else { "the drain is forced" };
+    let why = |task| tie(state, node, task).or_else(|| force.then(|| forced(task).to_owned()));
     let is_last = |task| !force && may_wait(state, node, task) && is_needed(state, node, task);
-    live.filter_map(|task| Some(Stopped { task, why: why(task)?, is_last: is_last(task) })).collect()
+    live.filter_map(|task| Some(Stopped { task, why: why(task)?, is_last: is_last(task), is_final: is_final(task) }))
+        .collect()
 }
 
 /// The commands that end these tasks, now or later. They follow the entry that drains the node.
 pub fn commands(node: &Node, stopped: &[Stopped<'_>]) -> Vec<Command> {
     let why = format!("{} is drained", node.description.hostname);
-    entries(stopped.iter().map(|it| match it.is_last {
-        true => TaskChange::EndWithDrain { task: it.task.id },
-        false => TaskChange::Shutdown { task: it.task.id, why: why.clone() },
+    entries(stopped.iter().flat_map(|it| {
+        let mark = (it.is_last || it.is_final).then_some(TaskChange::EndWithDrain { task: it.task.id });
+        mark.into_iter().chain((!it.is_last).then(|| TaskChange::Shutdown { task: it.task.id, why: why.clone() }))
     }))
+}
+
+/// Whether a drain lets this task finish where it is.
+pub fn starts_once(state: &State, task: &Task) -> bool {
+    state.services.get(&task.service).is_some_and(|it| it.spec.starts_once()) || is_lone_run(state, task)
+}
+
+/// Whether this task may be a migration that is no job. Neither a drain nor the loss of its host repeats it. It may also be a
+/// worker, so an update, a rollback and a restore replace it like any other.
+pub(crate) fn is_lone_run(state: &State, task: &Task) -> bool {
+    let service = state.services.get(&task.service);
+    state.level >= Level::V0_5
+        && task.node.is_some()
+        && service.is_some_and(|it| it.spec.may_be_migration() && it.spec_version == task.spec_version)
+        && !state.may_have_snapshots(&task.slot_name())
+}
+
+/// Whether this is [such a task](is_lone_run) that a forced drain has ended, or that is lost with its host.
+pub(crate) fn is_cut_short(state: &State, view: &TaskView<'_>) -> bool {
+    let is_lost = view.lost || view.task.status.state == TaskState::Orphaned;
+    let is_wanted = view.task.desired == DesiredState::Running;
+    (if is_wanted { is_lost } else { view.task.ends_with_drain }) && is_lone_run(state, view.task)
 }
 
 /// Whether the orchestrator ends this task of a drained node without a successor, once it is not [needed](is_needed).
@@ -52,8 +83,7 @@ fn may_wait(state: &State, node: &Node, task: &Task) -> bool {
 pub(crate) fn is_needed(state: &State, node: &Node, task: &Task) -> bool {
     let moves =
         |other: &Task| other.is_serving() && is_lasting_replica(state, other) && tie(state, node, other).is_none();
-    let finishes =
-        |other: &Task| other.is_live() && state.services.get(&other.service).is_some_and(|it| it.spec.starts_once());
+    let finishes = |other: &Task| other.is_live() && starts_once(state, other);
     task.has_run() && neighbours(state, node.id, task).any(|other| moves(other) || finishes(other))
 }
 
@@ -72,7 +102,7 @@ fn is_lasting_replica(state: &State, task: &Task) -> bool {
 fn tie(state: &State, node: &Node, task: &Task) -> Option<String> {
     let service = state.services.get(&task.service)?;
     let (spec, host) = (service.spec_at(task.spec_version).unwrap_or(&service.spec), &node.description.hostname);
-    if service.spec.starts_once() {
+    if starts_once(state, task) {
         return None;
     }
     if matches!(task.slot, Slot::Node(_)) {

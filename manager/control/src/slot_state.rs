@@ -9,7 +9,7 @@ use shoal_state::{Service, State, Task};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    Reason,
+    Reason, drain,
     slots::{wanted_slots, wants_global_task},
 };
 
@@ -57,7 +57,7 @@ pub fn slot_states(
         }
     }
     let counts =
-        |task: &Task| task.desired == DesiredState::Running || (service.spec.starts_once() && is_blocked(task));
+        |task: &Task| task.desired == DesiredState::Running || (is_blocked(task) && drain::starts_once(state, task));
     last.retain(|slot, task| counts(task) && is_wanted(*slot, service, state));
     let missing = match service.spec.mode {
         Mode::Replicated { .. } if !last.is_empty() => {

@@ -1,7 +1,7 @@
 //! Why tasks are not as they should be, for lists. The reasons come from a decision on the service, and are not stored.
 
 use shoal_common::{ServiceId, TaskId, Timestamp, node::Availability, task::Slot};
-use shoal_control::{Reason, explain, meets_constraints};
+use shoal_control::{Reason, drain::starts_once, explain, meets_constraints};
 use shoal_state::{Service, State, Task};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +13,8 @@ pub(super) fn of(state: &State, service: ServiceId, now: Timestamp) -> BTreeMap<
     };
     let is_unknown = |task: &TaskId| state.tasks.get(task).is_some_and(|task| state.silent_node(task).is_some());
     let holds_up_drain = |task: &TaskId| {
-        let node = state.tasks.get(task).filter(|task| task.is_live()).and_then(|task| state.nodes.get(&task.node?));
-        service.spec.starts_once() && node.is_some_and(|node| node.availability == Availability::Drain)
+        let task = state.tasks.get(task).filter(|task| task.is_live() && starts_once(state, task));
+        task.and_then(|task| state.nodes.get(&task.node?)).is_some_and(|node| node.availability == Availability::Drain)
     };
     let mut reasons = explain(service, state, now);
     reasons.retain(|task, reason| reason.is_blocked || is_unknown(task) || holds_up_drain(task));

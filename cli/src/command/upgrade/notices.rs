@@ -71,6 +71,7 @@ pub(super) fn of_cluster(Answers { services, mounts }: &Answers) -> Vec<Notice> 
     let defaults = changed_defaults(services, &|_, _| true).into_iter().map(later);
     defaults
         .chain(jobs::notice(services))
+        .chain(jobs::of_single_tasks(services))
         .chain(databases::notice(services))
         .chain(unnamed::notices(services, mounts))
         .chain(files::notices(services))
@@ -286,6 +287,15 @@ mod tests {
         for (policy, lines) in [("", &["{condition: on-failure}"][..]), (", restart_policy: {max_attempts: 2}", &[])] {
             let keys = format!("deploy: {{mode: replicated-job{policy}}}");
             let services = vec![pb::Service { discards_unnamed: true, ..deployed(&keys, OF_0_2) }];
+            assert_advises(&of_cluster(&Answers { services, ..Answers::default() }), lines, &keys);
+        }
+    }
+
+    #[test]
+    fn a_single_task_without_restarts_is_listed_unless_it_serves() {
+        for (more, lines) in [("", &["restart: on-failure"][..]), (", ports: ['80:80']", &[])] {
+            let keys = format!("deploy: {{restart_policy: {{condition: none}}}}{more}");
+            let services = vec![deployed(&keys, OF_0_4)];
             assert_advises(&of_cluster(&Answers { services, ..Answers::default() }), lines, &keys);
         }
     }

@@ -29,6 +29,7 @@ use super::{
 use crate::{
     board::{Replaced, TaskView},
     draft::Draft,
+    drain,
     history::SlotHistory,
     release::time_to_prove,
     restart::{self, Replace},
@@ -41,6 +42,7 @@ use crate::{
 const OVERLAP: Duration = Duration::from_secs(1);
 
 pub(super) const STARTS_ONCE: &str = "a job without a restart policy starts only once";
+const LONE_RUN: &str = "a single task with the restart condition none starts only once";
 
 /// How a slot stands after a decision.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,15 +98,20 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         }
         let newest = history.newest();
         let cause = goal.missed_by(self.service, &task);
+        let is_lone_run = matches!(cause, None | Some(Cause::Drained(_) | Cause::Unmet(..) | Cause::Unreached(_)))
+            && task.task.spec_version == goal.version
+            && drain::is_lone_run(self.state, task.task);
         match cause {
             None if !task.silent => Standing::Settled,
-            _ if is_only_start(&task) && task.silent => {
+            _ if (is_only_start(&task) || is_lone_run) && task.silent => {
                 let host = task.task.node.map(|node| self.state.node_name(node)).unwrap_or_default();
-                self.block(
-                    task,
-                    None,
-                    format!("{STARTS_ONCE}; if the host is lost, 'shoal node rm {host}' fails the task"),
-                )
+                let rule = if is_lone_run { LONE_RUN } else { STARTS_ONCE };
+                self.block(task, None, format!("{rule}; if the host is lost, 'shoal node rm {host}' fails the task"))
+            }
+            // It has the version of its goal, so no update or rollback waits for it.
+            _ if is_lone_run => {
+                self.draft.explain(task.task.id, false, || stays(task, cause, LONE_RUN));
+                Standing::Settled
             }
             // The move is refused, so that no server stops and then waits for this task.
             Some(Cause::DataMoves(_)) if is_only_start(&task) => self.block(task, cause, STARTS_ONCE.to_owned()),

@@ -26,6 +26,7 @@ use shoal_state::{Service, State};
 use super::Slots;
 use crate::{
     board::TaskView,
+    drain,
     history::SlotHistory,
     restart,
     scheduler::branch::{self, Path},
@@ -89,7 +90,8 @@ fn rank(service: &Service, history: &SlotHistory<'_, '_>, state: &State) -> Opti
     let is_replaced = state.preparations.contains_key(&(service.id, history.slot()));
     // The history is what keeps such a job from starting again.
     let has_started =
-        history.tasks().iter().any(|view| restart::is_only_start(service, service.spec_version, view.task));
+        history.tasks().iter().any(|view| restart::is_only_start(service, service.spec_version, view.task))
+            || drain::is_cut_short(state, &history.last());
     let awaits = history.last().task.desired == DesiredState::Running || is_replaced || has_started;
     awaits.then_some(Rank::Empty)
 }

@@ -277,3 +277,54 @@ fn a_drain_stops_the_database_only_after_its_migration() {
     lab.settle_in_time();
     assert_eq!(lab.running(db).len(), 0);
 }
+
+/// A migration that no service waits for, with its task and the host of that task.
+fn lone_run() -> (Lab, ServiceId, TaskId, u64) {
+    let mut lab = Lab::new(3);
+    let service = lab.create("migrate", 1, |spec| spec.restart.condition = RestartCondition::None);
+    lab.settle_in_time();
+    let task = lab.running(service)[0];
+    let (id, host) = (task.id, task.node.unwrap().0);
+    (lab, service, id, host)
+}
+
+#[test]
+fn a_single_task_without_restarts_is_not_repeated_by_a_drain_or_a_lost_host() {
+    for is_drain in [true, false] {
+        let (mut lab, service, task, host) = lone_run();
+        if is_drain {
+            assert_eq!(lab.drain(host, false), []);
+        } else {
+            lab.liveness(host, Liveness::Down);
+        }
+        lab.settle_in_time();
+        assert!(ids(&lab, service) == [task] && lab.state.tasks[&task].is_live(), "{is_drain}");
+        if is_drain {
+            assert_eq!(lab.drain(host, true), [task]);
+            lab.settle_in_time();
+            lab.availability(host, Availability::Active);
+        } else {
+            lab.propose(Command::LeaveCluster { node: NodeId(host) }).unwrap();
+        }
+        lab.settle_in_time();
+        let (found, state) = (lab.service(service), &lab.state);
+        let states = slot_states(found, state, &explain(found, state, lab.now));
+        assert_eq!((ids(&lab, service), states), (vec![task], [(task, SlotState::Ended)].into()), "{is_drain}");
+        lab.update(service, |spec| spec.forced += 1);
+        lab.settle_in_time();
+        assert_eq!(lab.running(service).len(), 1);
+    }
+}
+
+#[test]
+fn a_single_task_without_restarts_is_updated_and_rolled_back() {
+    let (mut lab, worker, ..) = lone_run();
+    let image = |lab: &Lab| lab.running(worker)[0].spec.container.image.clone();
+    let first = image(&lab);
+    lab.update(worker, |spec| spec.container.image = "next".to_owned());
+    lab.settle_in_time();
+    assert_eq!(image(&lab), "next");
+    lab.roll_back(worker);
+    lab.settle_in_time();
+    assert_eq!(image(&lab), first);
+}

@@ -118,6 +118,7 @@ pub struct Task {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restart: bool,
     /// Whether the present drain of its node has listed it among the tasks that it stops. Never before level 8.
+    /// From level 9 on, a task that has ended keeps this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ends_with_drain: bool,
     /// The first before level 9.

@@ -10,9 +10,10 @@ use shoal_common::{
 };
 use shoal_state::{Node, Task, TaskChange};
 
-use super::{Replacer, Standing};
+use super::{LONE_RUN, Replacer, Standing};
 use crate::{
     board::{Replaced, TaskView},
+    drain,
     history::SlotHistory,
     orchestrator::{
         goal::{Cause, Goal},
@@ -98,6 +99,10 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     /// How the slot stands if it gets no task now.
     fn waits_before_next(&mut self, history: &SlotHistory<'r, 'a>, goal: &Goal<'r>) -> Option<Standing> {
         let last = history.last();
+        if last.task.spec_version == goal.version && drain::is_cut_short(self.state, &last) {
+            let again = format!("'shoal service update --force {}' starts it again", self.service.spec.name);
+            return Some(self.block(last, None, format!("{LONE_RUN}; {again}")));
+        }
         match restart::when_to_replace(self.service, goal.version, history, self.now) {
             Replace::Now => {}
             Replace::At(at) => {

@@ -1,7 +1,7 @@
 //! How nodes join, change and leave.
 
 use shoal_common::{
-    Invalid, NodeId, WorkloadId,
+    Invalid, Level, NodeId, WorkloadId,
     mesh::NodeIndex,
     name::Labels,
     node::{Availability, Liveness, NodeDescription, Role},
@@ -155,7 +155,10 @@ impl State {
             self.spread_again();
         }
         if node.availability != Availability::Drain {
-            let listed = Vec::from_iter(self.tasks_of_node(id).filter(|task| task.ends_with_drain).map(|task| task.id));
+            // The mark of a task that the drain has ended keeps a migration from starting again.
+            let listed = self.tasks_of_node(id).filter(|task| task.ends_with_drain);
+            let listed = listed.filter(|task| task.is_live() || self.level < Level::V0_5);
+            let listed = Vec::from_iter(listed.map(|task| task.id));
             for task in listed {
                 self.change_task(task, |task| task.ends_with_drain = false);
             }
