@@ -326,3 +326,16 @@ fn the_rollback_of_a_stack_may_lose_a_page() {
     note_found(&mut lab, web);
     assert_eq!((lab.in_slot(web, 1).spec.container.image.as_str(), held(&lab, web, "old").len()), ("old", 0));
 }
+
+#[test]
+fn a_restart_is_not_judged_by_the_checks_of_an_update_that_the_task_has_passed() {
+    let routes = ["a.test:80", "host=b.test,port=80,check=/up"];
+    let (mut lab, web) = updating(1, |spec| spec.routes = routes.map(|route| route.parse().unwrap()).into());
+    note_found(&mut lab, web);
+    lab.settle_in_time();
+    assert_eq!(held(&lab, web, "new").len(), 2);
+    let task = lab.in_slot(web, 1).id;
+    lab.propose(Command::RestartTask { task, grace: None }).unwrap();
+    let named = routes[1].parse::<shoal_common::route::Route>().unwrap().request().unwrap();
+    assert_eq!(lab.state.tasks[&task].start_checks.routes, [named]);
+}

@@ -65,3 +65,18 @@ fn a_stopped_global_job_runs_again_only_where_it_was_interrupted() {
     lab.settle();
     assert_eq!(Vec::from_iter(lab.live(job).iter().map(|task| task.slot)), [interrupted.slot]);
 }
+
+#[test]
+fn a_restarted_task_that_stays_unhealthy_runs_on_as_before() {
+    let mut lab = Lab::new(1);
+    let web = lab.create("web", 1, |spec| spec.update.waits_for_health = true);
+    lab.settle_in_time();
+    let (node, task) = (lab.in_slot(web, 1).node.unwrap(), lab.in_slot(web, 1).id);
+    lab.report(task, TaskState::Unhealthy);
+    lab.propose(Command::RestartTask { task, grace: None }).unwrap();
+    let (state, start) = (TaskState::Unhealthy, lab.state.tasks[&task].start.number);
+    let reports = vec![TaskReport { node, task, state, message: String::new(), exit_code: None, start }];
+    lab.propose(Command::ReportStatus { reports }).unwrap();
+    lab.lead_on();
+    assert!(lab.state.tasks[&task].may_recover);
+}

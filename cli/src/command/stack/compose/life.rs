@@ -216,8 +216,9 @@ async fn start_one(client: &Client, spec: &pb::ServiceSpec, also: Also) -> Resul
     match also {
         Also::All { grace } if !typed.is_stopped() && before.iter().any(restart::has_process) => {
             let stop = grace.unwrap_or(typed.container.stop_grace);
-            let patience = stop.saturating_add(typed.update.long_grace()).saturating_add(RESTART_MARGIN);
-            restart_each(client, &spec.name, before, grace, patience).await?;
+            let timeout = stop.saturating_add(typed.update.long_grace()).saturating_add(RESTART_MARGIN);
+            let times = restart::Times { grace, timeout, monitor: typed.update.monitor };
+            restart_each(client, &spec.name, before, times).await?;
         }
         Also::All { .. } | Also::Ended | Also::EndedServers => give_tasks(client, &typed, &before).await?,
     }
@@ -230,8 +231,7 @@ async fn restart_each(
     client: &Client,
     service: &str,
     tasks: Vec<pb::Task>,
-    grace: Option<Duration>,
-    patience: Duration,
+    times: restart::Times,
 ) -> Result<(), Failure> {
     let too_old = |status: Status| match status.code() == Code::Unimplemented
         || status.message().contains("feature level")
@@ -243,7 +243,7 @@ async fn restart_each(
         false => status.into(),
     };
     for task in restart::in_order(tasks) {
-        restart::task(client, &task, grace, patience).await.map_err(too_old)?.map_err(|why| {
+        restart::task(client, &task, times, out::note).await.map_err(too_old)?.map_err(|why| {
             let advice = format!("the restart of {service} ends here; see 'shoal service ps {service}'");
             Failure::new(Exit::NotConverged, format!("{why}; {advice}"))
         })?;

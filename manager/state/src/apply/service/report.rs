@@ -34,8 +34,11 @@ impl State {
                 TaskStatus { state: report.state, since: entry.at, message: report.message.clone(), exit_code: None };
             return self.change_task(report.task, |task| task.status = status);
         }
+        // A user's restart must not cost a task the container in which it would have run on.
+        let is_restarted = task.status.state == TaskState::Starting && task.start.number > 0 && task.started.is_some();
         let may_recover = self.level >= migration::JUDGES_HOSTS
-            && (task.status.state, report.state) == (TaskState::Running, TaskState::Unhealthy)
+            && (task.status.state == TaskState::Running || is_restarted)
+            && report.state == TaskState::Unhealthy
             && self.services.get(&task.service).is_some_and(|service| service.spec.job.is_none());
         let is_news = self.note(entry, report);
         if may_recover {

@@ -2,6 +2,7 @@
 
 use shoal_common::{
     Invalid, ServiceId, TaskId,
+    route::Check,
     task::{Slot, Start, TaskState, TaskStatus},
 };
 use std::time::Duration;
@@ -23,7 +24,13 @@ impl State {
         } else if service.spec.job.is_some() {
             return Err(Invalid::because("task", task.name(), "the task of a job cannot be restarted").into());
         } else if has_process && task.is_live() {
+            // A task that has served has passed the checks of its update. Only those that its routes name always hold.
+            let routes = service.spec_at(task.spec_version).into_iter().flat_map(|spec| &spec.routes);
+            let named = Vec::from_iter(routes.filter(|it| it.check != Check::LikeOld).filter_map(|it| it.request()));
             self.change_task(id, |task| {
+                if task.started.is_some() {
+                    task.start_checks.routes.clone_from(&named);
+                }
                 task.start = Start { number: entry.index.0, grace };
                 task.is_restart |= task.started.is_some();
                 task.status =
