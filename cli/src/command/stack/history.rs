@@ -14,7 +14,7 @@ use std::{
 use super::{converge::converge, copies};
 use crate::{
     command::show,
-    failure::Failure,
+    failure::{Exit, Failure},
     out,
     table::release::{Cells, changes},
 };
@@ -71,5 +71,6 @@ pub(super) async fn roll_back(client: &Client, a: &Rollback) -> Result<(), Failu
         pb::RollBackStackRequest { name: a.stack.to_string(), request_id: request_id(), to: a.to.unwrap_or(0) };
     let reply = client.control().roll_back_stack(request).await?.into_inner();
     let specs = converge(client, a.stack.as_str(), reply, &a.wait).await?;
-    copies::confirm(client, a.stack.as_str(), &Vec::from_iter(&specs)).await.map(|others| out::warnings(&others))
+    let others = copies::confirm(client, a.stack.as_str(), &Vec::from_iter(&specs)).await?;
+    if others.is_empty() { Ok(()) } else { Err(Failure::new(Exit::NotConverged, others.join("\n"))) }
 }
