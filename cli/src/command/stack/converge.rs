@@ -89,10 +89,9 @@ impl Accepted {
         let is_job = |it: &pb::Service| it.spec.as_ref().is_some_and(|spec| spec.job.is_some());
         let starts =
             |now: &pb::Service| before(now).is_none_or(|was| was.spec_version != now.spec_version || was.running == 0);
-        // The managers also retry a job that waits for another job.
         let is_early = |it: &&pb::Dependency| {
             let both = find(&it.service).zip(find(&it.on));
-            both.is_some_and(|(own, other)| before(own).is_none() && starts(other) && (is_job(own) || !is_job(other)))
+            both.is_some_and(|(own, other)| before(own).is_none() && starts(other) && !is_job(other))
         };
         self.patient = self.dependencies.iter().filter(is_early).map(|it| it.service.clone()).collect();
     }
