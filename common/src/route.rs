@@ -220,6 +220,21 @@ impl Route {
         self.has_address_of(old) && old.port.is_some() && self.options.guard == old.options.guard
     }
 
+    /// Whether the route names another page than `old`. That page has to be there if the old one was.
+    pub fn replaces_check_of(&self, old: &Route) -> bool {
+        self.weight.is_none() && matches!(self.check, Check::Path(_)) && self.check != old.check
+    }
+
+    /// Whether the check's path belongs to the route, so that a proxy can lead it there.
+    pub fn contains_check(&self) -> bool {
+        self.request_at_proxy().is_some_and(|request| request.path.starts_with(self.path.as_str()))
+    }
+
+    /// The URL of the check at a proxy.
+    pub fn check_url(&self) -> Option<String> {
+        self.request_at_proxy().map(|request| format!("https://{}{}", request.host, request.path))
+    }
+
     /// Tells a user how to give up the page that the check asks for.
     pub fn how_to_give_up_page(&self) -> String {
         // A stack file has other names for secrets and configs, and a long list of subnets may be cut off.

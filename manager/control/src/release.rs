@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use shoal_common::{
     Timestamp,
-    route::{Route, RouteCheck},
+    route::{Route, RouteCheck, is_page_lost},
     service::UpdateState,
 };
-use shoal_state::{Service, State, Task, UpdateStatus};
+use shoal_state::{Service, State, Task, TaskChange, UpdateStatus};
 
 pub use comparison::{Answers, Comparison};
 
@@ -44,13 +44,19 @@ pub fn old_tasks_to_ask<'s>(service: &'s Service, state: &'s State) -> impl Iter
     is_open.then(|| serving(service, state, false)).into_iter().flatten()
 }
 
-/// The requests of the new version as an old task would get them, each with the address of its route.
+/// The requests of the new version as an old task would get them, each with the address of its route. A route that names
+/// another page also has the request of the old version.
 pub fn requests_for(service: &Service, old: &Task) -> Vec<(String, RouteCheck)> {
     let request = |route: &Route| {
         let Route { port, is_h2c, .. } = *service.route_for(old, route);
         Some((route.address(), RouteCheck { port: port?, is_h2c, ..route.request()? }))
     };
-    service.spec.routes.iter().filter_map(request).collect()
+    let replaced = |route: &Route| {
+        let own = Some(service.route_for(old, route)).filter(|own| route.replaces_check_of(own))?;
+        Some((route.address(), own.request()?))
+    };
+    let routes = || service.spec.routes.iter();
+    routes().filter_map(request).chain(routes().filter_map(replaced)).collect()
 }
 
 /// A request for a pending route, which shows whether another service answers there now.
@@ -58,6 +64,8 @@ pub fn requests_for(service: &Service, old: &Task) -> Vec<(String, RouteCheck)> 
 pub struct Precedent {
     pub address: String,
     pub request: RouteCheck,
+    /// Whether the answer is about a page that the route takes over.
+    pub is_same_page: bool,
     is_below: bool,
 }
 
@@ -75,15 +83,22 @@ pub fn lacks_precedents(service: &Service) -> bool {
 
 /// The requests for the service's pending routes. A service of another protocol sets no precedent.
 pub fn precedents(service: &Service, state: &State) -> Vec<Precedent> {
-    let precedent = |route: &Route| {
-        let other = state.covering_route(service, route).filter(|other| other.is_h2c == route.is_h2c)?;
-        Some(Precedent {
-            address: route.address(),
-            request: route.request_at_proxy()?,
-            is_below: other.path != route.path,
-        })
-    };
-    service.spec.routes.iter().filter(|route| service.is_pending(route)).filter_map(precedent).collect()
+    let mut all = Vec::new();
+    for route in service.spec.routes.iter().filter(|route| service.is_pending(route)) {
+        let Some(other) = state.covering_route(service, route).filter(|other| other.is_h2c == route.is_h2c) else {
+            continue;
+        };
+        let replaced = Some(other).filter(|other| route.continues(other) && route.replaces_check_of(other));
+        all.extend([route].into_iter().chain(replaced).filter_map(|asked| {
+            Some(Precedent {
+                address: route.address(),
+                request: asked.request_at_proxy()?,
+                is_same_page: route.continues(other) && asked.contains_check(),
+                is_below: other.path != route.path,
+            })
+        }));
+    }
+    all
 }
 
 /// Whether the first tasks of a service have to wait, because they are given their checks when they are created.
@@ -95,6 +110,42 @@ pub(crate) fn awaits_precedents(service: &Service, now: Timestamp, draft: &mut D
 pub(crate) fn awaits_old_answers(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) -> bool {
     old_tasks_to_ask(service, state).next().is_some()
         && forward(service).is_some_and(|update| draft.waits(update.started, OLD_ANSWERS_TIMEOUT, now))
+}
+
+/// The new tasks that serve without having shown the pages of the old version, because their slots stay on the new one.
+fn unchecked<'s>(service: &'s Service, state: &'s State) -> impl Iterator<Item = &'s Task> {
+    let has_shown = |task: &Task, route: &Route| {
+        task.start_checks.routes.iter().any(|check| check.found_at.as_ref() == Some(route))
+    };
+    serving(service, state, true)
+        .filter(move |task| forward(service).is_some() && service.found_routes().any(|route| !has_shown(task, route)))
+}
+
+/// The tasks that the leader has to ask for the pages of [`Service::found_routes`]. Each has had the monitor time to load.
+pub fn tasks_to_ask_for_pages<'s>(
+    service: &'s Service,
+    state: &'s State,
+    now: Timestamp,
+) -> impl Iterator<Item = &'s Task> {
+    let monitor = service.policy().monitor;
+    unchecked(service, state).filter(move |task| task.started.is_some_and(|at| due(at, monitor, now).is_none()))
+}
+
+/// Whether the update must not end yet, because the leader may still find that a page is lost.
+pub(crate) fn awaits_pages(service: &Service, state: &State, now: Timestamp, draft: &mut Draft) -> bool {
+    let Some(update) = forward(service) else { return false };
+    let Some(last) = unchecked(service, state).filter_map(|task| task.started).max() else { return false };
+    draft.waits(update.started, OLD_ANSWERS_TIMEOUT, now)
+        || draft.waits(last, service.policy().monitor.saturating_add(OLD_ANSWERS_TIMEOUT), now)
+}
+
+/// Pauses the update if the task has lost a page. The task goes on serving the others. `statuses` are its answers at
+/// [`Service::found_routes`].
+pub fn pause_for_lost_page(service: &Service, task: &Task, statuses: &[u32]) -> Option<TaskChange> {
+    let (route, status) = service.found_routes().zip(statuses).find(|(_, status)| is_page_lost(**status))?;
+    let (url, how) = (route.check_url()?, route.how_to_give_up_page());
+    let why = format!("{} lacks {url}: it answers with {status}, unlike the old version; {how}", task.name());
+    Some(TaskChange::StepUpdate { service: service.id, version: service.version, to: UpdateState::Paused, why })
 }
 
 /// How long a task must run before its slot relies on it. In an update, a health check has to pass once more at the end

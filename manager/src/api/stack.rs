@@ -156,7 +156,12 @@ pub(super) async fn fail_release(
         return Err(Invalid::new("found_before", format!("{bytes} bytes"), expected).into());
     }
     let found_before = BTreeSet::from_iter(asked.found_before);
-    let command = Command::FailRelease { name: asked.name.parse()?, release: asked.release, found_before };
+    let command = Command::FailRelease {
+        name: asked.name.parse()?,
+        release: asked.release,
+        found_before,
+        has_passed: asked.has_passed,
+    };
     write(manager, caller, request, command).await?;
     Ok(pb::FailReleaseReply {})
 }
@@ -199,7 +204,10 @@ fn shown(state: &State, name: &Name, stack: &Stack) -> pb::Stack {
         let files = stack.files.iter().filter(|key| key.0 == kind && state.files.contains_key(*key));
         files.map(|(_, name)| name.to_string()).collect()
     };
-    let found_before = state.deploys.get(name).and_then(|it| it.found_before_failure.clone());
+    let mut found_before = state.deploys.get(name).and_then(|it| it.found_before_failure.clone()).unwrap_or_default();
+    for service in stack.services.iter().filter_map(|id| state.services.get(id)) {
+        found_before.extend(service.found_routes().filter(|it| it.contains_check()).filter_map(|it| it.check_url()));
+    }
     pb::Stack {
         name: name.to_string(),
         created_ms: stack.created.0,
@@ -216,7 +224,7 @@ fn shown(state: &State, name: &Name, stack: &Stack) -> pb::Stack {
         releases: Vec::new(),
         project: state.standing_deploy(name).and_then(|it| it.project.clone()).map(Into::into),
         copies: Vec::new(),
-        found_before: found_before.into_iter().flatten().collect(),
+        found_before: found_before.into_iter().collect(),
     }
 }
 

@@ -74,7 +74,7 @@ struct Followed<'m> {
 impl Followed<'_> {
     /// Ends with the update.
     async fn run(self) -> Key {
-        tokio::join!(self.ask_old_version(), self.prove_tasks(), self.compare_versions());
+        tokio::join!(self.ask_old_version(), self.ask_for_pages(), self.prove_tasks(), self.compare_versions());
         self.key
     }
 
@@ -95,7 +95,7 @@ impl Followed<'_> {
             let old = release::old_tasks_to_ask(service, state).take(OLD_TASKS_ASKED);
             let asked = Vec::from_iter(old.map(|task| self.answered_by(state, service, task)));
             let answers: Vec<(String, bool)> = match (release::lacks_precedents(service), asked.is_empty()) {
-                (true, _) => answered_by_others(state, service).await.into_iter().map(|it| (it, false)).collect(),
+                (true, _) => answered_by_others(state, service).await,
                 (false, false) => join_all(asked).await.into_iter().flatten().collect(),
                 (false, true) => return,
             };
@@ -129,6 +129,31 @@ impl Followed<'_> {
         let is_found = |nth: usize| statuses.get(nth).copied().is_some_and(is_page_found);
         let answered = addresses.into_iter().zip(passed).enumerate().filter(|(_, (_, has_passed))| *has_passed);
         answered.map(|(nth, (address, _))| (address, is_found(nth))).collect()
+    }
+
+    /// Asks the tasks that were not held to the pages of the old version when they started.
+    async fn ask_for_pages(self) {
+        let mut passed: BTreeSet<TaskId> = BTreeSet::new();
+        while let Some((state, service)) = self.now() {
+            let routes: Vec<pb::RouteCheck> =
+                service.found_routes().filter_map(|it| it.request()).map(Into::into).collect();
+            let due: Vec<&Task> = release::tasks_to_ask_for_pages(&service, &state, clock::now())
+                .filter(|task| !passed.contains(&task.id))
+                .take(CHECKS_AT_ONCE)
+                .collect();
+            let checks =
+                Vec::from_iter(due.iter().map(|task| self.check(&state, task, routes.clone(), OLD_TASK_TIMEOUT)));
+            let (replies, mut pause) = (join_all(checks).await, None);
+            for (task, reply) in due.iter().zip(replies) {
+                match release::pause_for_lost_page(&service, task, &reply.statuses) {
+                    Some(step) => pause = Some(step),
+                    None if reply.statuses.is_empty() || reply.statuses.contains(&0) => {}
+                    None => _ = passed.insert(task.id),
+                }
+            }
+            self.propose(Vec::from_iter(pause)).await;
+            sleep(SAMPLE_EVERY).await;
+        }
     }
 
     /// Asks for one health check of each new task. Without a success, the task is only watched for longer.
@@ -205,15 +230,16 @@ impl Followed<'_> {
     }
 }
 
-/// The addresses of the service's pending routes at which visitors get an answer now.
-async fn answered_by_others(state: &State, service: &Service) -> BTreeSet<String> {
+/// The addresses of the service's pending routes at which visitors get an answer now, each with whether they find its page.
+async fn answered_by_others(state: &State, service: &Service) -> Vec<(String, bool)> {
     let (precedents, deadline) = (release::precedents(service, state), Instant::now() + OLD_TASK_TIMEOUT);
     let proxies = || proxies::asked(state).take(OLD_TASKS_ASKED);
     let pairs = Vec::from_iter(precedents.iter().flat_map(|it| proxies().map(move |node| (it, node))));
     let asked = Vec::from_iter(pairs.iter().map(|(it, node)| status_through(state, node, &it.request, deadline)));
     let answers = pairs.iter().zip(join_all(asked).await);
     let set = answers.filter(|((it, _), status)| status.is_some_and(|status| it.is_set_by(status)));
-    set.map(|((it, _), _)| it.address.clone()).collect()
+    set.map(|((it, _), status)| (it.address.clone(), it.is_same_page && is_page_found(status.map_or(0, u32::from))))
+        .collect()
 }
 
 /// What a task answers through the proxy of another host than that of `old`.

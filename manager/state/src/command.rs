@@ -363,6 +363,9 @@ pub enum Command {
         release: u64,
         /// See [`crate::state::Deploys::found_before_failure`].
         found_before: std::collections::BTreeSet<String>,
+        /// Takes the mark back, because the release has passed the same check since.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        has_passed: bool,
     },
     RemoveStack {
         name: Name,

@@ -68,7 +68,7 @@ impl Command {
                 }
             }
             Self::RestartTask { task: _, grace: _ } => Level::V0_5,
-            Self::FailRelease { name: _, release: _, found_before: _ } => Level::V0_5,
+            Self::FailRelease { name: _, release: _, found_before: _, has_passed: _ } => Level::V0_5,
 
             // A new variant of one of their parts fails a test, until it has its level here.
             Self::Orchestrate { changes } => {

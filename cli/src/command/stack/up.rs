@@ -114,8 +114,9 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
                     && accepted.changed.iter().any(|it| goes_back(it, why) && !staying.contains(name))
         });
     }
-    if let Some(release) = release.filter(|_| has_failed) {
-        answered.fail_release(&client, &stack, release).await;
+    let has_passed = failures.is_empty() && !a.wait.detach && a.services.is_empty();
+    if let Some(release) = release.filter(|it| has_failed || (has_passed && answered.clears(*it))) {
+        answered.mark_release(&client, &stack, release, has_passed).await;
     }
     if is_refuted {
         rollback::go_back(&client, &stack, &accepted, &present, &choices, &answered, timeout).await;

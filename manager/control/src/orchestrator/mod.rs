@@ -201,7 +201,9 @@ fn adapt<'a>(
         // The goals change with this step, so no slot may go on towards its present one.
         Some(stop) => draft.push(stop),
         None => {
-            let may_end = slots.fresh.is_empty() && !tentative.is_full();
+            let may_end = slots.fresh.is_empty()
+                && !tentative.is_full()
+                && !release::awaits_pages(service, state, now, &mut tentative);
             let end = update.filter(|_| may_end).and_then(|it| it.end(&judged, budget.frees_at, &mut tentative));
             draft.accept(tentative);
             end.into_iter().for_each(|end| draft.push(end));

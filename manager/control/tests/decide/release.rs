@@ -8,7 +8,9 @@ use shoal_common::{
     service::{FailureAction, ReplaceAfter, ServiceSpec, UpdateOrder, UpdatePolicy, UpdateState},
     task::TaskState,
 };
-use shoal_control::release::{old_tasks_to_ask, precedents, tasks_to_prove};
+use shoal_control::release::{
+    old_tasks_to_ask, pause_for_lost_page, precedents, requests_for, tasks_to_ask_for_pages, tasks_to_prove,
+};
 use shoal_state::{Command, StackService, StackSpec, TaskChange};
 
 use crate::lab::Lab;
@@ -338,4 +340,68 @@ fn a_restart_is_not_judged_by_the_checks_of_an_update_that_the_task_has_passed()
     lab.propose(Command::RestartTask { task, grace: None }).unwrap();
     let named = routes[1].parse::<shoal_common::route::Route>().unwrap().request().unwrap();
     assert_eq!(lab.state.tasks[&task].start_checks.routes, [named]);
+}
+
+#[test]
+fn a_resumed_update_pauses_again_if_the_version_that_stays_still_lacks_its_page() {
+    use shoal_common::service::{Mount, MountSource};
+    let (mut lab, web) = updating(1, |spec| {
+        spec.routes = vec!["a.test:80".parse().unwrap()];
+        spec.update = UpdatePolicy { stays_on_data: true, ..UpdatePolicy::default() };
+        spec.container.mounts.push(Mount::new(MountSource::Volume("rows".parse().unwrap()), "/data"));
+    });
+    note_found(&mut lab, web);
+    lab.report(lab.in_slot(web, 1).id, TaskState::Failed);
+    lab.settle_in_time();
+    lab.pass(MONITOR * 4);
+    let task = lab.in_slot(web, 1).clone();
+    lab.update(web, |_| {});
+    lab.settle();
+    assert_eq!(lab.update_status(web).0, UpdateState::Updating);
+    let due = Vec::from_iter(tasks_to_ask_for_pages(lab.service(web), &lab.state, lab.now).map(|it| it.id));
+    assert_eq!(due, [task.id]);
+    assert!(pause_for_lost_page(lab.service(web), &task, &[200]).is_none());
+    let changes = Vec::from_iter(pause_for_lost_page(lab.service(web), &task, &[404]));
+    lab.propose(Command::Orchestrate { changes }).unwrap();
+    lab.settle_in_time();
+    assert_eq!((lab.update_status(web).0, lab.in_slot(web, 1).id), (UpdateState::Paused, task.id));
+
+    lab.update(web, |_| {});
+    lab.pass(MONITOR * 4);
+    lab.settle_in_time();
+    assert_eq!((lab.update_status(web).0, lab.in_slot(web, 1).id), (UpdateState::Completed, task.id));
+}
+
+#[test]
+fn the_old_version_is_also_asked_for_its_own_page_if_the_route_names_another() {
+    let mut lab = Lab::new(1);
+    let web = lab.create("web", 1, |spec| spec.routes = vec!["a.test:80".parse().unwrap()]);
+    lab.settle_in_time();
+    let old = lab.in_slot(web, 1).clone();
+    lab.update(web, |spec| {
+        spec.container.image = "new".to_owned();
+        spec.routes = vec!["host=a.test,port=80,check=/typo".parse().unwrap()];
+    });
+    let asked = requests_for(lab.service(web), &old).into_iter().map(|(_, check)| check.path);
+    assert_eq!(Vec::from_iter(asked), ["/typo", "/"]);
+}
+
+#[test]
+fn a_new_service_must_keep_the_page_of_an_address_that_it_takes_over_but_not_of_a_subpath() {
+    let mut lab = Lab::new(1);
+    lab.create("web", 1, |spec| spec.routes = vec!["a.test:80".parse().unwrap()]);
+    lab.settle_in_time();
+    let routes = ["host=a.test,port=80,weight=5,check=/up", "a.test/api:80"];
+    let new = lab.create("new", 1, |spec| {
+        spec.container.image = "new".to_owned();
+        spec.routes = routes.map(|route| route.parse().unwrap()).into();
+    });
+    let asked = precedents(lab.service(new), &lab.state);
+    assert_eq!(Vec::from_iter(asked.iter().filter(|it| it.is_same_page).map(|it| it.request.path.as_str())), ["/up"]);
+    let routes = std::collections::BTreeSet::from_iter(asked.into_iter().map(|it| it.address));
+    let started = lab.service(new).created;
+    let changes = vec![TaskChange::NoteAnswered { service: new, started, found: routes.clone(), routes }];
+    lab.propose(Command::Orchestrate { changes }).unwrap();
+    lab.settle();
+    assert_eq!(held(&lab, new, "new"), ["a.test"]);
 }

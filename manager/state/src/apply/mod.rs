@@ -195,7 +195,9 @@ impl State {
                 Ok(reply)
             }
             Command::RollBackStack { name, to } => self.roll_back_stack(entry, name, *to),
-            Command::FailRelease { name, release, found_before } => self.fail_release(name, *release, found_before),
+            Command::FailRelease { name, release, found_before, has_passed } => {
+                self.fail_release(name, *release, (!*has_passed).then_some(found_before))
+            }
             Command::RemoveStack { name } => self.remove_stack(entry, name),
             Command::PublishGuest { guest, ports } => self.publish_guest(*guest, ports),
             Command::TakeGuest { node, spec } => self.take_guest(entry, *node, spec),

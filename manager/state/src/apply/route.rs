@@ -134,7 +134,7 @@ impl State {
         if is_refusable {
             self.check_options(before, &changed)?;
         }
-        self.defer_routes(changed, before);
+        self.defer_routes(changed, before, matches!(command, Command::RollBackStack { .. }));
         Ok(())
     }
 

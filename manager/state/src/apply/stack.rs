@@ -130,7 +130,9 @@ impl State {
             stack.add(gone);
             stack.created = before.created;
         }
-        if spec.is_release() {
+        // Repeating a failed deploy does not make it a good one.
+        let is_unchanged = !is_rollback && changes.iter().all(|it| matches!(it.did, Did::Kept | Did::Left));
+        if spec.is_release() && !(is_unchanged && self.stays_on_failed_deploy(name)) {
             let whole = if spec.is_partial { self.completed(name, spec, &stack, has_failed) } else { spec.clone() };
             self.record_deploy(name, self.to_record(entry, standing.as_deref(), spec, whole, left), has_failed);
         }

@@ -155,6 +155,18 @@ impl Service {
         self.pending_routes.as_ref().is_some_and(|pending| pending.addresses.contains(&route.address()))
     }
 
+    /// The routes whose pages the newest version has to keep, because its unfinished update has found them at the old one.
+    pub fn found_routes(&self) -> impl Iterator<Item = &Route> {
+        let update = self.unfinished_update().filter(|it| it.good != Some(self.spec_version));
+        let found = update.and_then(|it| it.found.as_ref().zip(self.spec_at(it.good?)));
+        self.spec.routes.iter().filter(move |route| {
+            route.request().is_some()
+                && found.is_some_and(|(found, good)| {
+                    found.contains(&route.address()) && good.routes.iter().any(|old| route.continues(old))
+                })
+        })
+    }
+
     /// Whether every host needs to know where the service's tasks are.
     pub fn is_published(&self) -> bool {
         self.all_ingress().next().is_some() || !self.spec.routes.is_empty()

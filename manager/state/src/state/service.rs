@@ -101,6 +101,9 @@ pub struct PendingRoutes {
     pub addresses: BTreeSet<String>,
     /// Those of them at which the other services answer. `None` until they have been asked.
     pub answered: Option<BTreeSet<String>>,
+    /// Those at which they answer below 400. The rollback of a stack begins with an empty set, which stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub found: Option<BTreeSet<String>>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

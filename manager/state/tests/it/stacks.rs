@@ -383,7 +383,13 @@ fn a_rollback_skips_a_release_that_up_has_marked_while_it_was_the_last_one() {
         let mut w = World::three_nodes();
         deploy(&mut w, shop("1"), false).unwrap();
         deploy(&mut w, shop("2"), false).unwrap();
-        w.apply(Command::FailRelease { name: name("shop"), release, found_before: Default::default() }).unwrap();
+        w.apply(Command::FailRelease {
+            name: name("shop"),
+            release,
+            found_before: Default::default(),
+            has_passed: false,
+        })
+        .unwrap();
         deploy(&mut w, shop("3"), false).unwrap();
         assert!(!w.state.deploy_has_failed(&name("shop")));
         assert_eq!(w.state.deploys[&name("shop")].releases[1].has_failed, release == 2);
@@ -391,4 +397,23 @@ fn a_rollback_skips_a_release_that_up_has_marked_while_it_was_the_last_one() {
         let secret = w.state.files.values().next().unwrap().versions.values().next_back().unwrap();
         assert_eq!(secret.content.0, expected.as_bytes());
     }
+}
+
+#[test]
+fn a_marked_release_stays_failed_until_up_has_seen_it_pass() {
+    let mut w = World::three_nodes();
+    let mark = |w: &mut World, has_passed: bool| {
+        let found_before = Default::default();
+        w.apply(Command::FailRelease { name: name("shop"), release: 2, found_before, has_passed }).unwrap();
+    };
+    deploy(&mut w, shop("1"), false).unwrap();
+    deploy(&mut w, shop("2"), false).unwrap();
+    mark(&mut w, false);
+    for is_partial in [false, true] {
+        deploy(&mut w, StackSpec { is_partial, ..shop("2") }, false).unwrap();
+        assert!(w.state.deploy_has_failed(&name("shop")));
+        assert!(w.state.deploy_before(&name("shop"), None).is_ok());
+    }
+    mark(&mut w, true);
+    assert!(!w.state.deploy_has_failed(&name("shop")));
 }

@@ -40,6 +40,8 @@ pub(super) struct Answered {
     good: BTreeSet<String>,
     /// The URLs that must not lose their page. They had it before the deploy, or before the failed release that it replaces.
     found: BTreeSet<String>,
+    /// Whether a failed release has lost a page that this deploy does not ask for.
+    omits_lost_page: bool,
     last_release: Option<pb::Release>,
 }
 
@@ -55,27 +57,35 @@ enum Answer {
 impl Answered {
     /// Asks for the routes of the request. `present` are the services before the deploy.
     pub(super) async fn now(client: &Client, request: &pb::DeployStackRequest, present: &[pb::Service]) -> Self {
-        let urls = BTreeSet::from_iter(request.services.iter().flat_map(urls));
+        let new = Vec::from_iter(request.services.iter().flat_map(routes));
+        let old = Vec::from_iter(present.iter().filter_map(|it| it.spec.as_ref()).flat_map(routes));
+        let is_replaced = |old: &&Route| new.iter().any(|it| it.continues(old) && it.replaces_check_of(old));
+        let urls = BTreeSet::from_iter(new.iter().chain(old.iter().filter(is_replaced)).filter_map(Route::check_url));
         let replies = join_all(Vec::from_iter(urls.iter().map(|url| trace(client, url)))).await;
         let replies = BTreeMap::from_iter(urls.into_iter().zip(replies).filter_map(|(url, it)| Some((url, it?))));
         let asked = pb::ListStacksRequest { stacks: vec![request.name.clone()], with_releases: true };
         let stack = client.control().list_stacks(asked).await.ok().and_then(|it| it.into_inner().stacks.pop());
-        let new = Vec::from_iter(request.services.iter().flat_map(routes));
-        let old = Vec::from_iter(present.iter().filter_map(|it| it.spec.as_ref()).flat_map(routes));
         Self::of(&new, &old, &replies, &stack.unwrap_or_default())
     }
 
     fn of(new: &[Route], old: &[Route], replies: &BTreeMap<String, pb::TraceReply>, stack: &pb::Stack) -> Self {
-        let found = |route: &Route| {
-            let url = url(route).filter(|_| old.iter().any(|old| route.continues(old)))?;
-            // A check's path may belong to another route.
-            let is_found = replies.get(&url).is_some_and(|it| it.to == route.address() && is_page_found(it.status));
-            (is_found || stack.found_before.contains(&url)).then_some(url)
+        // A check's path may belong to another route.
+        let reply = |route: &Route| replies.get(&route.check_url()?).filter(|it| it.to == route.address());
+        let was_found = |route: &Route| {
+            reply(route).is_some_and(|it| is_page_found(it.status))
+                || route.check_url().is_some_and(|url| stack.found_before.contains(&url))
         };
+        let keeps_page = |route: &Route, old: &Route| {
+            route.continues(old)
+                && (was_found(route) || (route.replaces_check_of(old) && reply(route).is_some() && was_found(old)))
+        };
+        let found = new.iter().filter(|route| old.iter().any(|old| keeps_page(route, old)));
+        let found = BTreeSet::from_iter(found.filter_map(Route::check_url));
         let good = replies.iter().filter(|(_, reply)| matches!(answer(pb::TraceReply::clone(reply)), Answer::Good(_)));
         Self {
             good: good.map(|(url, _)| url.clone()).collect(),
-            found: new.iter().filter_map(found).collect(),
+            omits_lost_page: stack.found_before.iter().any(|url| !found.contains(url)),
+            found,
             last_release: stack.releases.last().cloned(),
         }
     }
@@ -89,16 +99,27 @@ impl Answered {
         }
     }
 
-    /// Tells the managers, so that no rollback returns to the release.
-    pub(super) async fn fail_release(&self, client: &Client, stack: &str, release: u64) {
+    /// Whether a deploy that passes shows that this release, which had failed before it, works after all.
+    pub(super) fn clears(&self, release: u64) -> bool {
+        !self.omits_lost_page && self.last_release.as_ref().is_some_and(|last| last.number == release)
+    }
+
+    /// Tells the managers, so that a rollback returns to the release only if it has passed.
+    pub(super) async fn mark_release(&self, client: &Client, stack: &str, release: u64, has_passed: bool) {
         let found_before = self.found.iter().cloned().collect();
-        let request =
-            pb::FailReleaseRequest { name: stack.to_owned(), request_id: request_id(), release, found_before };
+        let request = pb::FailReleaseRequest {
+            name: stack.to_owned(),
+            request_id: request_id(),
+            release,
+            found_before,
+            has_passed,
+        };
         if let Err(status) = client.control().fail_release(request).await {
-            out::note(format!(
-                "warning: release {release} is not marked as failed, so skip it with 'shoal stack rollback --to': {}",
-                status.message()
-            ));
+            let what = match has_passed {
+                true => "still counts as failed",
+                false => "is not marked as failed, so skip it with 'shoal stack rollback --to'",
+            };
+            out::note(format!("warning: release {release} {what}: {}", status.message()));
         }
     }
 
@@ -123,12 +144,12 @@ impl Answered {
     }
 
     pub(super) fn has(&self, route: &Route) -> bool {
-        url(route).is_some_and(|url| self.has_url(&url))
+        route.check_url().is_some_and(|url| self.has_url(&url))
     }
 
     /// Asks for a canary's URL until it has probably had a request, and judges only its own answers.
     async fn canary_fault(&self, client: &Client, service: &str, route: Route) -> Option<String> {
-        let url = url(&route).filter(|url| self.has_url(url))?;
+        let url = route.check_url().filter(|url| self.has_url(url))?;
         let requests = CANARY_REQUESTS * 100 / route.weight.map(u32::from).filter(|weight| *weight > 0)?;
         let end = Instant::now() + ERRORS_MAX;
         loop {
@@ -153,7 +174,7 @@ impl Answered {
 
     /// An answer with an error is only a warning if there was no good one before, because some APIs always have one at their root.
     async fn fault(&self, client: &Client, route: &Route) -> Option<String> {
-        let (url, end) = (url(route)?, Instant::now() + ERRORS_MAX);
+        let (url, end) = (route.check_url()?, Instant::now() + ERRORS_MAX);
         loop {
             match self.judge(route, &url, ask(client, &url).await) {
                 Answer::Good(status @ 400..) if self.found.contains(&url) => {
@@ -179,12 +200,8 @@ pub(super) fn routes(spec: &pb::ServiceSpec) -> impl Iterator<Item = Route> {
     spec.routes.iter().flat_map(|it| it.parse())
 }
 
-fn url(route: &Route) -> Option<String> {
-    route.request_at_proxy().map(|request| format!("https://{}{}", request.host, request.path))
-}
-
 fn urls(spec: &pb::ServiceSpec) -> impl Iterator<Item = String> {
-    routes(spec).filter_map(|route| url(&route))
+    routes(spec).filter_map(|route| route.check_url())
 }
 
 async fn trace(client: &Client, url: &str) -> Option<pb::TraceReply> {
@@ -303,12 +320,31 @@ mod tests {
             ("host=a.test,redirect=b.test", 308, false, "a.test:80", false),
         ] {
             let [old, new] = [old, new].map(|it| [it.parse::<Route>().unwrap()]);
-            let url = url(&new[0]).unwrap();
+            let url = new[0].check_url().unwrap();
             let reply = pb::TraceReply { to: old[0].address(), status, ..Default::default() };
             let stack = pb::Stack { found_before: Vec::from_iter(was_lost.then(|| url.clone())), ..Default::default() };
             let answered = Answered::of(&new, &old, &[(url.clone(), reply)].into(), &stack);
             let judged = answered.judge(&new[0], &url, Answer::Good(404));
             assert_eq!(matches!(judged, Answer::Error(_)), fails, "{} with {status}, then {}", old[0], new[0]);
+        }
+    }
+
+    #[test]
+    fn another_check_has_to_find_its_page_if_the_old_one_did() {
+        // The status of the old check, the new route, where a proxy leads its check, and whether 404 fails.
+        for (status, new, to, fails) in [
+            (200, "host=a.test,port=80,check=/typo", "a.test", true),
+            (404, "host=a.test,port=80,check=/typo", "a.test", false),
+            (200, "host=a.test,port=80,check=/typo", "a.test/typo", false),
+            (200, "host=a.test,port=80,check=/typo,weight=5", "a.test", false),
+        ] {
+            let [old, new] = ["a.test:80", new].map(|it| [it.parse::<Route>().unwrap()]);
+            let reply = |route: &Route, to: &str, status: u32| {
+                (route.check_url().unwrap(), pb::TraceReply { to: to.to_owned(), status, ..Default::default() })
+            };
+            let replies = [reply(&old[0], "a.test", status), reply(&new[0], to, 404)].into();
+            let answered = Answered::of(&new, &old, &replies, &pb::Stack::default());
+            assert_eq!(answered.found.contains("https://a.test/typo"), fails, "{status}, then {} at {to}", new[0]);
         }
     }
 

@@ -1,7 +1,7 @@
 //! Records the evidence for and against the new version of a service.
 
 use shoal_common::{
-    LogIndex, ServiceId, TaskId, Timestamp,
+    Level, LogIndex, ServiceId, TaskId, Timestamp,
     health::StartChecks,
     route::{Check, Route, RouteCheck},
     service::{ServiceSpec, UpdateState},
@@ -33,12 +33,13 @@ impl State {
         let of_others = service.pending_routes.as_ref().and_then(|pending| pending.answered.as_ref());
         let answered = of_others.or(update.and_then(|update| update.answered.as_ref()));
         // Only a task on trial has to keep the old version's pages. A slot that stays on a failed version still serves the others.
-        let trial = update.filter(|it| it.state == UpdateState::Updating && !self.has_proven(service, slot));
-        let found = trial.and_then(|it| it.found.as_ref().zip(service.spec_at(it.good?)));
+        let is_on_trial = update.is_some_and(|it| it.state == UpdateState::Updating) && !self.has_proven(service, slot);
+        let found_at_others = service.pending_routes.as_ref().and_then(|pending| pending.found.as_ref());
         let check = |route: &Route| {
-            let was_found = found.is_some_and(|(found, good)| {
-                found.contains(&route.address()) && good.routes.iter().any(|old| route.continues(old))
-            });
+            // Without the other service, a task that lacks one page is better than none.
+            let takes_page_over = found_at_others.is_some_and(|found| found.contains(&route.address()))
+                && self.covering_route(service, route).is_some_and(|old| route.continues(old));
+            let was_found = takes_page_over || (is_on_trial && service.found_routes().any(|it| it == route));
             let found_at = was_found.then(|| route.clone());
             let old_passes = answered.is_some_and(|answered| answered.contains(&route.address()));
             Some(RouteCheck { old_passes, found_at, ..route.request()? })
@@ -55,8 +56,9 @@ impl State {
     }
 
     /// Leaves with other services the requests that these would take from them, as long as they have never served.
-    pub(in crate::apply) fn defer_routes(&mut self, changed: BTreeSet<ServiceId>, before: &State) {
+    pub(in crate::apply) fn defer_routes(&mut self, changed: BTreeSet<ServiceId>, before: &State, is_rollback: bool) {
         let is_new = |id: &ServiceId| before.services.get(id).is_none_or(|it| it.pending_routes.is_some());
+        let is_judged = self.level >= Level::V0_5;
         // A guarded route has to be judged again when the route that stands in for it may have changed.
         let is_guarded = |it: &&Service| it.spec.routes.iter().any(|r| it.is_pending(r) && !r.options.guard.is_open());
         let guarded =
@@ -75,7 +77,10 @@ impl State {
             if service.pending_routes.as_ref().is_none_or(|pending| pending.addresses != addresses)
                 && let Some(service) = self.services.get_mut(&id)
             {
-                service.pending_routes = (!addresses.is_empty()).then_some(PendingRoutes { addresses, answered: None });
+                let was_waived = service.pending_routes.as_ref().is_some_and(|it| it.found == Some(BTreeSet::new()));
+                let found = (was_waived || (is_rollback && is_judged)).then(BTreeSet::new);
+                service.pending_routes =
+                    (!addresses.is_empty()).then_some(PendingRoutes { addresses, answered: None, found });
             }
         }
     }
@@ -97,10 +102,13 @@ impl State {
         found: &BTreeSet<String>,
     ) -> bool {
         let Some(service) = self.services.get_mut(&id) else { return false };
-        let pending = service.pending_routes.as_mut().filter(|_| service.created == started);
+        let mut pending = service.pending_routes.as_mut().filter(|_| service.created == started);
         let mut update = service.update.as_mut().filter(|update| update.started == started);
         if let Some(update) = update.as_mut().filter(|it| it.answered.is_none() && it.found.is_none()) {
             update.found = (!found.is_empty()).then(|| found.clone());
+        }
+        if let Some(pending) = pending.as_mut().filter(|it| it.answered.is_none() && it.found.is_none()) {
+            pending.found = (!found.is_empty()).then(|| found.clone());
         }
         let mut open = pending.map(|it| &mut it.answered).into_iter().chain(update.map(|it| &mut it.answered));
         open.find(|answered| answered.is_none()).map(|answered| *answered = Some(routes.clone())).is_some()

@@ -38,15 +38,29 @@ impl State {
         }
     }
 
-    pub(in crate::apply) fn fail_release(&mut self, name: &Name, number: u64, found: &BTreeSet<String>) -> Outcome {
+    /// Without `found`, takes the mark back.
+    pub(in crate::apply) fn fail_release(
+        &mut self,
+        name: &Name,
+        number: u64,
+        found: Option<&BTreeSet<String>>,
+    ) -> Outcome {
         self.stacks.get(name).ok_or_else(|| not_found("stack", name))?;
         let last = self.deploys.get(name).and_then(|it| it.releases.last()).map(|it| it.number);
         if last == Some(number)
             && let Some(deploys) = self.deploys.get_mut(name)
         {
-            deploys.found_before_failure = Some(found.clone());
+            // An `up` of some services knows only their pages.
+            let earlier = deploys.found_before_failure.take().unwrap_or_default();
+            deploys.found_before_failure = found.map(|found| found | &earlier);
         }
         Ok(Reply::Done)
+    }
+
+    /// Whether `up` has seen the present deploy fail, and no service has gone back from it.
+    pub(in crate::apply) fn stays_on_failed_deploy(&self, name: &Name) -> bool {
+        let both = self.deploys.get(name).zip(self.standing_deploy(name));
+        both.is_some_and(|(it, standing)| it.found_before_failure.is_some() && Arc::ptr_eq(&it.present, standing))
     }
 
     /// The deploy that a rollback of the stack brings back: that of the release `to`, or else the last one that has not failed.
