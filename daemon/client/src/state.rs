@@ -224,6 +224,10 @@ pub enum Outcome {
     Left,
 }
 
+pub fn has_failed(release: &pb::Release) -> bool {
+    release.outcome == "failed"
+}
+
 impl Outcome {
     pub fn of(change: &pb::StackChange) -> Option<Self> {
         match change.did.as_str() {

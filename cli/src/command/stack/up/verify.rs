@@ -7,7 +7,7 @@ use shoal_client::{
     convergence::{LaterFailure, later_failure, why_ended},
     findings::last_words,
     request_id, services, slots,
-    state::Outcome,
+    state::{Outcome, has_failed},
 };
 use shoal_common::{
     finding::Code,
@@ -94,7 +94,7 @@ impl Answered {
     pub(super) fn release_after(&self, reply: &pb::StackReply) -> Option<u64> {
         let last = self.last_release.as_ref();
         match reply.changes.iter().all(|it| matches!(Outcome::of(it), Some(Outcome::Kept | Outcome::Left))) {
-            true => last.filter(|it| it.outcome == "failed").map(|it| it.number),
+            true => last.filter(|it| has_failed(it)).map(|it| it.number),
             false => Some(last.map_or(1, |it| it.number + 1)),
         }
     }
