@@ -9,16 +9,29 @@ use shoal_common::{
     setting::{ONE_HOST, is_of_up},
 };
 use shoal_state::{Node, Service, State};
-use std::{collections::BTreeSet, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
 
 use super::filter::unmet;
 
 /// Labels the services of a whole file. Returns warnings.
+///
+/// The label is inferred, because a later scale may make a cluster of a service. It binds only where the data or the tasks are on
+/// a host that does not suit all sharers, so that the deploy is refused with the move that it needs.
 pub fn label_file(specs: &mut [&mut ServiceSpec], state: &State) -> Vec<String> {
     let given = Vec::from_iter(specs.iter().map(|it| &**it));
     let (tied, warnings) = decide(groups(&given), state, &|group| hosts_for(group, state).next().is_some());
-    for spec in specs.iter_mut().filter(|it| tied.contains(&it.name)) {
-        ONE_HOST.turn_on_by_default(&mut spec.labels);
+    for spec in specs.iter_mut() {
+        let Some(gathers) = tied.get(&spec.name) else { continue };
+        let deployed = state.services.named(spec.name.as_str()).map(|it| &it.spec);
+        let unchanged = deployed
+            .filter(|had| ONE_HOST.is_on(&had.labels) && had.placement.constraints == spec.placement.constraints);
+        match unchanged.map_or(*gathers, |had| ONE_HOST.is_inferred(&had.labels)) {
+            true => ONE_HOST.infer(&mut spec.labels),
+            false => ONE_HOST.turn_on(&mut spec.labels),
+        }
     }
     warnings
 }
@@ -39,7 +52,7 @@ pub fn label_service(spec: &mut ServiceSpec, state: &State) -> Vec<String> {
     let mut own = groups(&specs);
     own.retain(|group| group.iter().any(|it| it.name == spec.name));
     let (tied, warnings) = decide(own, state, &|group| may_gather(group, state));
-    if tied.contains(&spec.name) {
+    if tied.contains_key(&spec.name) {
         ONE_HOST.infer(&mut spec.labels);
     }
     warnings
@@ -48,17 +61,16 @@ pub fn label_service(spec: &mut ServiceSpec, state: &State) -> Vec<String> {
 /// Whether an inferred label holds for these services.
 pub(super) fn may_be_tied(members: &[&Service], state: &State) -> bool {
     let group = Vec::from_iter(members.iter().map(|it| &it.spec));
-    let shared = shared_volumes(&group);
-    may_gather(&group, state) && !group.iter().any(|it| must_spread(it, &shared))
+    may_gather(&group, state) && !group.iter().any(|it| must_spread(it, &group))
 }
 
-/// The services that get the label, and warnings. An unchanged service keeps the label or its lack.
+/// The services that get the label, each with [`may_gather`] of its group, and warnings. An unchanged service keeps the label or its lack.
 fn decide(
     groups: Vec<Vec<&ServiceSpec>>,
     state: &State,
     has_host: &dyn Fn(&[&ServiceSpec]) -> bool,
-) -> (BTreeSet<Name>, Vec<String>) {
-    let (mut tied, mut warnings) = (BTreeSet::new(), Vec::new());
+) -> (BTreeMap<Name, bool>, Vec<String>) {
+    let (mut tied, mut warnings) = (BTreeMap::new(), Vec::new());
     let deployed = |spec: &ServiceSpec| state.services.named(spec.name.as_str()).map(|it| &it.spec);
     let is_labelled = |spec: &ServiceSpec| ONE_HOST.is_on(&spec.labels);
     let is_decided = |spec: &ServiceSpec| is_labelled(spec) && !ONE_HOST.is_inferred(&spec.labels);
@@ -70,7 +82,7 @@ fn decide(
         };
         let was_tied = group.iter().filter_map(|it| deployed(it)).any(is_labelled);
         let is_spread = |spec: &&ServiceSpec| {
-            must_spread(spec, &shared)
+            must_spread(spec, &group)
                 || deployed(spec).is_some_and(|had| !was_tied && replicas(had) > 1 && volumes(had).next().is_some())
         };
         // A host may still join or get its label, so constraints that no host meets say nothing.
@@ -78,7 +90,8 @@ fn decide(
             group.iter().all(|spec| hosts_for(&[*spec], state).next().is_some()) && !has_host(&group);
         if !have_no_common_host && !group.iter().any(is_spread) {
             let needs_it = group.iter().filter(|it| is_new(it) || deployed(it).is_some_and(is_labelled));
-            tied.extend(needs_it.map(|it| it.name.clone()));
+            let gathers = may_gather(&group, state);
+            tied.extend(needs_it.map(|it| (it.name.clone(), gathers)));
         } else if was_tied || group.iter().any(|it| is_new(it)) {
             let names = Vec::from_iter(group.iter().map(|it| it.name.as_str())).join(", ");
             warnings.push(format!(
@@ -104,8 +117,8 @@ fn may_gather(group: &[&ServiceSpec], state: &State) -> bool {
     hosts_for(group, state).any(|node| used.iter().all(|it| *it == node.id))
 }
 
-fn must_spread(spec: &ServiceSpec, shared: &BTreeSet<&str>) -> bool {
-    (1..replicas(spec)).contains(&spec.placement.max_replicas_per_node) || may_be_cluster(spec, shared)
+fn must_spread(spec: &ServiceSpec, group: &[&ServiceSpec]) -> bool {
+    (1..replicas(spec)).contains(&spec.placement.max_replicas_per_node) || may_be_cluster(spec, group)
 }
 
 /// The sets of services that the managers would keep on one host, if they share a volume. Shared directories count for that too.
@@ -134,12 +147,14 @@ fn shared_volumes<'s>(group: &[&'s ServiceSpec]) -> BTreeSet<&'s str> {
     group.iter().flat_map(|spec| written(spec)).filter(is_shared).collect()
 }
 
-/// Whether the replicas may each need files of their own.
-fn may_be_cluster(spec: &ServiceSpec, shared: &BTreeSet<&str>) -> bool {
+/// Whether the replicas may each need files of their own. A reader, such as a backup, does not show that they can share them.
+fn may_be_cluster(spec: &ServiceSpec, group: &[&ServiceSpec]) -> bool {
     let has_members = spec.endpoint_mode == EndpointMode::DnsRr
         || spec.resolve_early
         || spec.containers().flat_map(ContainerSpec::texts).any(|it| it.contains(".Task.Slot"));
-    replicas(spec) > 1 && (has_members || written(spec).any(|it| !shared.contains(it)))
+    let has_other_writer =
+        |volume: &str| group.iter().any(|other| other.name != spec.name && written(other).any(|it| it == volume));
+    replicas(spec) > 1 && (has_members || !written(spec).all(has_other_writer))
 }
 
 fn volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use crate::{
     data::mount,
     lab::{Lab, spec},
-    stacks::{change, deploy, hosts, on},
+    stacks::{change, deploy, has, hosts, id, on},
 };
 
 /// A service in words. A letter is a volume, which is read-only in capitals.
@@ -47,9 +47,11 @@ fn labelled(services: &[&str], lab: &Lab) -> (Vec<ServiceSpec>, bool) {
 #[test]
 fn new_sharers_get_one_host_and_replicas_with_files_of_their_own_spread() {
     type Services<'a> = &'a [&'a str];
-    let cases: [(Services<'_>, Services<'_>, &str, bool); 12] = [
+    let cases: [(Services<'_>, Services<'_>, &str, bool); 14] = [
         (&[], &["a", "A", "b"], "01", false),
-        (&[], &["a three", "A"], "01", false),
+        (&[], &["a three", "A"], "", true),
+        (&[], &["a three", "a"], "01", false),
+        (&[], &["a", "A three"], "01", false),
         (&[], &["a three"], "", false),
         (&[], &["A", "A"], "", false),
         (&[], &["A b three", "a"], "", true),
@@ -96,4 +98,25 @@ fn services_that_arrive_one_by_one_gather_unless_a_later_one_must_spread() {
         label_service(&mut again, &lab.state);
         assert_eq!(ONE_HOST.is_on(&again.labels), expected == 1, "{services:?} again");
     }
+}
+
+#[test]
+fn a_writer_that_is_scaled_up_beside_a_reader_spreads() {
+    let mut lab = Lab::new(2);
+    let (specs, _) = labelled(&["a dnsrr", "A"], &lab);
+    change(&mut lab, deploy(&Vec::from_iter(&specs), true)).unwrap();
+    lab.settle_in_time();
+    assert_eq!(hosts(&lab, "shop_s0"), hosts(&lab, "shop_s1"));
+    lab.scale(id(&lab, "shop_s0"), 2);
+    lab.settle_in_time();
+    assert_eq!(BTreeSet::from_iter(hosts(&lab, "shop_s0")), BTreeSet::from([1, 2]));
+}
+
+#[test]
+fn a_reader_whose_constraint_excludes_the_host_of_the_data_is_refused() {
+    let mut lab = Lab::new(2);
+    change(&mut lab, deploy(&[&service(0, "a on1")], true)).unwrap();
+    lab.settle_in_time();
+    let (specs, _) = labelled(&["a", "A on2"], &lab);
+    has(&change(&mut lab, deploy(&Vec::from_iter(&specs), true)).unwrap_err(), "shoal volume move");
 }
