@@ -48,8 +48,8 @@ pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
 pub use state::takeover::written_by_both;
 pub use state::{
-    Attempt, Attempts, Claim, Cluster, Container, Data, DataPath, Domain, Event, File, FileVersion, Floating, Former,
-    Guest, Happened, Key, KnownCopy, Machines, Network, Node, Order, Policy, Preparation, Recognition, Record,
+    Attempt, Attempts, Claim, Cluster, Container, Data, DataPath, Database, Domain, Event, File, FileVersion, Floating,
+    Former, Guest, Happened, Key, KnownCopy, Machines, Network, Node, Order, Policy, Preparation, Recognition, Record,
     Repository, Reservation, RestoreRequest, Rotation, Service, SlotSnapshots, Stack, State, Subject, Sweeps, Takeover,
     Task, TaskSpec, TriedHosts, Undo, UpdateStatus, Upload, User, VolumeHistory, Workload, called,
 };

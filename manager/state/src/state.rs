@@ -71,7 +71,7 @@ use crate::{
     table::{Index, Table},
 };
 
-pub use claim::{Claim, ClaimKey, Data, LastUse, MoveLease};
+pub use claim::{Claim, ClaimKey, Data, Database, LastUse, MoveLease};
 pub use cluster::{Cluster, KeyTurn, Rotation};
 pub use container::Container;
 pub use copy::CopiedFiles;

@@ -64,7 +64,7 @@ impl State {
             discards_unnamed: false,
             on_network: Default::default(),
             owner: None,
-            replaces: BTreeSet::new(),
+            replaces: self.stopping_databases(spec),
             renamed_from: BTreeSet::new(),
             pending_routes: None,
             retried_since: None,

@@ -36,6 +36,21 @@ pub struct Claim {
     /// Whether its service wrote to it when that was last removed. `None` before a removal, and below level 9.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub was_written: Option<bool>,
+    /// From level 9 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub database: Option<Box<Database>>,
+}
+
+/// A database that a host has found in claimed data, and how the task had it. It outlasts the service, like its claim.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Database {
+    pub holds: Holds,
+    pub image: String,
+    pub stack: Option<Name>,
+    pub at: TaskPath,
+    /// The container's mounts at that path and below it. An image's `VOLUME` has none.
+    pub mounts: Vec<Mount>,
 }
 
 /// What the last task that had a volume without a name has shown. It outlasts the service, like its claim.

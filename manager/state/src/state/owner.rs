@@ -60,6 +60,11 @@ impl State {
         all.rev().map(|((_, id), former)| (*id, &**former))
     }
 
+    /// Whether a service of this name was removed.
+    pub fn has_removed(&self, name: &Name) -> bool {
+        self.former_services_of(name).next().is_some()
+    }
+
     /// The policy of the last removed service of this name that had snapshots.
     pub fn former_snapshots(&self, name: &Name) -> Option<&SnapshotPolicy> {
         self.former_services_of(name).find_map(|(_, former)| former.snapshots.as_ref())

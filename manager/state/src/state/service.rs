@@ -80,7 +80,7 @@ pub struct Service {
     /// The directories that its tasks have found on a network file system, by their sources in the spec.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub on_network: BTreeSet<String>,
-    /// The pruned services that have made way for this one. Its tasks start only when theirs have ended.
+    /// The pruned or removed services that have made way for this one. Its tasks start only when theirs have ended.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub replaces: BTreeSet<ServiceId>,
     /// Those of them that were this service under an earlier name. It gets what their tasks write as they end.

@@ -1,13 +1,14 @@
 //! Renamed services. A stack file has no ids, so a rename is a service that goes and one that comes in the same deploy.
 
 use shoal_common::{
-    Name,
+    Name, ServiceId,
     data::SlotName,
     service::{Mode, Mount, Publish, ServiceSpec},
     task::Slot,
 };
+use std::collections::BTreeSet;
 
-use super::{Service, State, Task};
+use super::{Service, State, Task, owner::labelled_stack};
 
 /// A new service, and a pruned one that cannot run beside it or has data for it.
 #[derive(Debug, Clone, Copy)]
@@ -81,6 +82,24 @@ impl State {
             let is_same = has_same_image(new, old) && has_same_command;
             (!names_storage && is_same && self.may_have_unnamed(service)).then_some(Likeness::Image)
         }
+    }
+
+    /// The removed services of its stack whose databases are still stopping where a new service writes. Docker's clients remove
+    /// the old service of a rename before they create the new one. Hosts report no database below level 9.
+    pub(crate) fn stopping_databases(&self, new: &ServiceSpec) -> BTreeSet<ServiceId> {
+        let stack = labelled_stack(&new.labels);
+        let will_end = |task: &Task| task.is_stopping() && task.must_stop_first() && self.silent_node(task).is_none();
+        let mut found = BTreeSet::new();
+        for old in self.removed.values().filter(|_| new.mode != Mode::Global) {
+            if old.spec.name != new.name
+                && old.owner.as_ref().map(|it| &it.stack) == stack.as_ref()
+                && written_by_both(new, &old.spec).is_some()
+                && self.tasks_of_service(old.id).any(will_end)
+            {
+                found.insert(old.id);
+            }
+        }
+        found
     }
 
     /// A task of a service that this one has replaced, whose end the slot's first task has to wait for.

@@ -210,9 +210,12 @@ impl State {
 
     pub(crate) fn set_claim(&mut self, of: &SlotName, source: &str, data: Option<Data>) {
         let last_use = self.claim_for(of, source).and_then(|claim| claim.last_use.clone()).filter(|_| data.is_some());
+        let database = self.claim_for(of, source).and_then(|claim| claim.database.clone()).filter(|_| data.is_some());
         let id = self.claim_for(of, source).map(|claim| claim.id).unwrap_or_else(|| self.next_id());
-        self.claims
-            .insert(id, Claim { id, of: of.clone(), source: source.to_owned(), data, last_use, was_written: None });
+        self.claims.insert(
+            id,
+            Claim { id, of: of.clone(), source: source.to_owned(), data, last_use, was_written: None, database },
+        );
     }
 
     pub(in crate::apply) fn change_claim(&mut self, id: u64, change: impl FnOnce(&Self, &mut Data)) {

@@ -3,17 +3,19 @@
 use shoal_common::{
     Level, Name, NodeId, ServiceId, TaskId,
     data::{SlotName, Storage},
-    unnamed::UnnamedVolumes,
+    service::Mount,
+    setting::ONE_OFF,
+    unnamed::{Holds, UnnamedVolumes},
     writable::{Fate, HostMounts, MountKind, WritableMount},
 };
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 
 use crate::{
     apply::Entry,
     command::StackSpec,
     migration,
     reply::{Did, Reply},
-    state::{Claim, Data, LastUse, Replaced, State, Task},
+    state::{Claim, Data, Database, LastUse, Replaced, State, Task},
 };
 
 impl State {
@@ -62,12 +64,13 @@ impl State {
                     if is_new && let Some(service) = self.services.get_mut(&task.service) {
                         let mounted = |it: &String| service.spec.mounts().any(|mount| mount.directory() == Some(it));
                         service.on_network =
-                            service.on_network.iter().cloned().chain([source]).filter(mounted).collect();
+                            service.on_network.iter().cloned().chain([source.clone()]).filter(mounted).collect();
                     }
                 }
                 (Fate::InSnapshots | Fate::Kept | Fate::Shared | Fate::ThrownAway, ..) => {}
             }
             self.note_use(&of, &task, mount);
+            self.note_database(&of, &task, mount, &source);
         }
         let data = self.slot_data(&task, node);
         if data != task.data {
@@ -91,6 +94,41 @@ impl State {
         let last_use = Some(LastUse { image: container.image.clone(), holds });
         if let Some(claim) = claim.filter(|it| it.last_use != last_use).cloned() {
             self.claims.insert(claim.id, Claim { last_use, ..claim });
+        }
+    }
+
+    /// A search that has not finished changes nothing. Hosts report no content below level 9.
+    fn note_database(&mut self, of: &SlotName, task: &Task, mount: &WritableMount, source: &str) {
+        let Some((holds, container)) = mount.holds.zip(task.spec.container_of(&mount.at)) else { return };
+        // A task may mount several directories of one volume.
+        let mut same = task.mounts.iter().filter(|it| task.source_of(it).as_deref() == Some(source));
+        let first = same.find(|it| it.holds.is_some_and(Holds::is_database));
+        if holds == Holds::Unknown
+            || first.is_some_and(|it| it.at != mount.at)
+            || ONE_OFF.is_set(&task.spec.container.labels)
+        {
+            return;
+        }
+        let is_mounted = |data: &Data| {
+            Some(data.node) == task.node
+                && (mount.behind != MountKind::Unnamed || data.storage.volume() == mount.volume.as_ref())
+        };
+        let Some(claim) = self.claim_for(of, source).filter(|it| it.data.as_ref().is_some_and(is_mounted)) else {
+            return;
+        };
+        let is_inside = |it: &&Mount| Path::new(&it.target).starts_with(mount.at.path());
+        let database = holds.is_database().then(|| {
+            Box::new(Database {
+                holds,
+                image: container.image.clone(),
+                stack: self.owner_of_task(task).map(|it| it.stack.clone()),
+                at: mount.at.clone(),
+                mounts: container.mounts.iter().filter(is_inside).cloned().collect(),
+            })
+        });
+        if claim.database != database {
+            let claim = Claim { database, ..claim.clone() };
+            self.claims.insert(claim.id, claim);
         }
     }
 

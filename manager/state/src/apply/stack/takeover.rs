@@ -86,7 +86,7 @@ impl State {
     /// Completes a takeover, once the new service has been created.
     pub(in crate::apply) fn inherit(&mut self, id: ServiceId, from: &Inheritance) -> Result<(), Rejection> {
         let mut service = self.services[&id].clone();
-        service.replaces.clone_from(&from.replaces);
+        service.replaces.extend(from.replaces.iter().copied());
         if let Some(old) = &from.renamed {
             service.renamed_from = old.renamed_from.intersection(&from.replaces).copied().chain([old.id]).collect();
             (service.discards_unnamed, service.on_network) = (old.discards_unnamed, old.on_network.clone());
