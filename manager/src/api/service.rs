@@ -42,6 +42,8 @@ pub(super) async fn create(
         let mut warnings = [of_sharers, warnings(state, &spec, None)].concat();
         let has_consequences = spec.mounts().next().is_some()
             || state.whole().may_have_data(&spec)
+            || (spec.labels.contains_key(label::STACK)
+                && state.whole().claims.values().any(|it| it.database.is_some()))
             || spec.snapshots.interval().is_some()
             || !spec.publish.is_empty()
             || !spec.routes.is_empty()

@@ -107,11 +107,14 @@ fn is_harmless(Loss { claim, .. }: &Loss<'_>, old: Option<&Service>, spec: &Serv
     let only_reads = |old: &Service| {
         !claim.is_unnamed() && old.spec.mounts().all(|it| it.read_only || it.claimed_source() != Some(&claim.source))
     };
-    let undoes_failure = |old: &Service| {
-        let good = old.unfinished_update().and_then(|update| old.spec_at(update.good?));
-        intent.rollback.is_some() && good.is_some_and(|good| good.mounts().eq(spec.mounts()))
-    };
-    intent.unwritten_copies.contains(&claim.source) || old.is_some_and(|old| only_reads(old) || undoes_failure(old))
+    intent.unwritten_copies.contains(&claim.source)
+        || old.is_some_and(|old| only_reads(old) || undoes_failure(old, spec, intent))
+}
+
+/// Whether a rollback returns to the mounts that the service had before its unfinished update.
+pub(super) fn undoes_failure(old: &Service, spec: &ServiceSpec, intent: &Intent) -> bool {
+    let good = old.unfinished_update().and_then(|update| old.spec_at(update.good?));
+    intent.rollback.is_some() && good.is_some_and(|good| good.mounts().eq(spec.mounts()))
 }
 
 fn is_given_up(loss: &Loss<'_>, old: Option<&Service>, new: &Service, intent: &Intent) -> bool {
@@ -149,6 +152,7 @@ fn refusal(service: &Service, losses: &BTreeMap<String, Loss<'_>>, intent: &Inte
     let key =
         format!("'x-shoal-gives-up: [{}]'", Vec::from_iter(losses.keys().map(String::as_str).map(quoted)).join(", "));
     let label = format!("{}={}", GIVES_UP.key(), Vec::from_iter(losses.keys().map(String::as_str)).join(","));
+    let keep = String::from_iter(losses.values().filter_map(|it| how_to_keep(it.claim, it.data)).map(|it| it + ". "));
     let why = match intent.rollback {
         Some(_) => format!(
             "the rollback would take its last data from it, which is in {places}. To go back without that, deploy the earlier \
@@ -156,10 +160,18 @@ fn refusal(service: &Service, losses: &BTreeMap<String, Loss<'_>>, intent: &Inte
         ),
         None => format!(
             "it would no longer get its data in {places}; mount that as before, and look for a missing file or variable, or a \
-             moved path. To go on without that data, add {key} to the service, or the label {label}"
+             moved path. {keep}To go on without that data, add {key} to the service, or the label {label}"
         ),
     };
     Invalid::because("service", name, why)
+}
+
+/// Says how a mount gets a volume that had no name.
+pub(super) fn how_to_keep(claim: &Claim, data: &Data) -> Option<String> {
+    let (path, volume) = (TaskPath::path_of_source(&claim.source)?, data.storage.volume()?);
+    Some(format!(
+        "To keep the data, mount a volume at {path} that the file defines as '{{external: true, name: {volume}}}'"
+    ))
 }
 
 /// A name or a path as an item of a YAML list.

@@ -4,6 +4,7 @@
 mod addresses;
 mod copies;
 mod data;
+mod databases;
 pub(crate) mod images;
 mod intent;
 mod mesh;
@@ -63,6 +64,11 @@ impl Consequences {
             found.refusals.extend(schedules::ineffective(earlier, new, after));
             found.warnings.extend(schedules::weakened(earlier, new, before));
             data::check(earlier, new, [before, after], intent, &mut of_data);
+            of_data.refusals.extend(databases::hidden(earlier, new, before, intent));
+            of_data.refusals.extend(databases::second_replica(earlier, new, [before, after]));
+            if old.is_none() {
+                of_data.refusals.extend(databases::left(new, [before, after], intent));
+            }
             // A service that had no tasks begins to write to all of its data.
             let starts = old.is_some_and(|old| storage::rests(&old.spec)) && !storage::rests(&new.spec);
             let writer = earlier.filter(|_| !starts);
@@ -70,7 +76,7 @@ impl Consequences {
             let is_in_file =
                 |it: &Service| stacks::is_recorded(it, after) || intent.omitted.contains(it.spec.name.as_str());
             let is_of_file = |other: &Service| if starts { is_in_file(new) && is_in_file(other) } else { is_deployed };
-            of_data.refusals.extend(stacks::beside_database(writer, new, before, &is_of_file));
+            of_data.refusals.extend(stacks::beside_database(writer, new, before, &is_of_file, &is_in_file));
             of_data.refusals.extend(stacks::second_writer(earlier, new, before));
             if starts {
                 of_data.refusals.extend(stacks::beside_twin(new, before, &is_in_file));

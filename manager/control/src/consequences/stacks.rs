@@ -10,7 +10,8 @@ use shoal_common::{
 use shoal_state::{Service, State, Task};
 use std::{collections::BTreeSet, path::Path};
 
-use super::storage::{gained, is_running, is_same_place, name_of, rests, written_by};
+use super::databases;
+use super::storage::{gained, is_claimed, is_running, is_same_place, name_of, overlaps, rests, written_by};
 use crate::meets_constraints;
 
 /// Only what the service begins to write to is judged. `old` is that service before, also under another name.
@@ -27,17 +28,46 @@ pub(super) fn second_writer(old: Option<&Service>, new: &Service, before: &State
                 return Some(Invalid::because("service", &new.spec.name, why));
             }
         }
+        // The names of a removed stack are not redacted, so the message has none.
+        let other = match databases::is_of_other_stack(mount, new, before) {
+            true => Some(", where another stack keeps a database".to_owned()),
+            false => standalone_twin(mount, new, before).map(|name| format!(" beside the container {name}")),
+        };
+        if let Some(other) = other {
+            let (place, remedy) = remedy(mount);
+            let why = format!("it would write to {place}{other}; {remedy}");
+            return Some(Invalid::because("service", &new.spec.name, why));
+        }
     }
     None
 }
 
+/// A standalone container that runs the same image repository on these files. Hosts do not search the data of such a container.
+fn standalone_twin<'s>(mount: &Mount, new: &Service, state: &'s State) -> Option<&'s str> {
+    let twin = state.containers.values().find(|other| {
+        let is_taken = |theirs: &Mount| {
+            theirs.claimed_source().is_some()
+                && !theirs.read_only
+                && is_same_place(theirs, mount)
+                && written_by(new, mount, state).is_some()
+                && reaches(new, other.node, theirs, state)
+        };
+        other.is_serving()
+            && has_same_repository(&other.spec.container.image, &new.spec.container.image)
+            && other.spec.container.mounts.iter().any(is_taken)
+    })?;
+    Some(twin.spec.name.as_str())
+}
+
 /// No `external` lets a counterpart start on a database. Within a stack, a file says which services share one. Without a file, as
-/// under Docker's API, a service that mounts the database at the same path counts as the old one under a new name.
+/// under Docker's API, a service that mounts the database at the same path counts as the old one under a new name. A host
+/// finds a database in each task that mounts it, also in a backup's, so a service may return to the data that it has claimed.
 pub(super) fn beside_database(
     old: Option<&Service>,
     new: &Service,
     before: &State,
     is_of_file: &dyn Fn(&Service) -> bool,
+    is_in_file: &dyn Fn(&Service) -> bool,
 ) -> Option<Invalid> {
     let is_other = |task: &Task| {
         !task.status.state.is_terminal()
@@ -47,17 +77,28 @@ pub(super) fn beside_database(
     };
     let refusal = |mount: &Mount, task: &Task| {
         let databases = task.mounts.iter().filter(|it| it.holds.is_some_and(Holds::needs_one_writer));
-        let theirs = databases.filter_map(|it| task.asked_at(&it.at)).find(|it| is_same_place(it, mount))?;
-        task.node.filter(|node| reaches(new, *node, theirs, before))?;
+        let theirs = databases.filter_map(|it| task.asked_at(&it.at)).find(|it| overlaps(it, mount))?;
+        let node = task.node.filter(|node| reaches(new, *node, theirs, before))?;
         let (name, place, other) = (&task.service_name, name_of(mount)?, before.services.get(&task.service));
         let is_shared = is_labelled(mount, new) || other.is_some_and(|other| is_labelled(theirs, other));
-        let looks_renamed = Path::new(&mount.target) == Path::new(&theirs.target) && !is_shared;
+        let is_same = is_same_place(theirs, mount);
+        let looks_renamed = is_same && Path::new(&mount.target) == Path::new(&theirs.target) && !is_shared;
+        let is_successor = |other: &Service| {
+            let is_of_stack = new.owner.as_ref().map(|it| &it.stack) == other.owner.as_ref().map(|it| &it.stack);
+            is_counterpart(new, other) || (is_of_stack && is_in_file(other) && !is_in_file(new))
+        };
         let stacks = new.owner.as_ref().zip(other.and_then(|it| it.owner.as_ref()));
         let remedy = match (other, stacks.map(|(own, theirs)| own.stack == theirs.stack)) {
-            (None, _) => looks_renamed.then(|| "repeat the command when that has stopped".to_owned()),
+            // On one host, a new task waits for the containers that are ending. On a share, that takes `replaces`.
+            (None, _) => (looks_renamed && before.writes_shared(node, theirs))
+                .then(|| "repeat the command when that has stopped".to_owned()),
+            (Some(other), Some(false)) if !is_same => (is_counterpart(new, other) && !is_shared).then(|| {
+                format!("give each stack its own path. If it starts no second server, give the service the label {}={place}", SHARES.key())
+            }),
             (Some(other), Some(false)) => is_counterpart(new, other)
                 .then(|| "give each stack its own name or path, or mount it read-only".to_owned()),
             (Some(other), Some(true)) if is_of_file(other) => None,
+            (Some(other), _) if is_claimed(mount, new, before) && !is_successor(other) => None,
             (Some(_), _) => looks_renamed.then(|| {
                 format!(
                     "if it replaces that service, run 'shoal service rm {name}' first. If it starts no second server, mount it \
@@ -108,7 +149,7 @@ pub(super) fn is_recorded(service: &Service, state: &State) -> bool {
     deploys.is_some_and(|it| it.present.spec.services.iter().any(|it| it.spec.name == service.spec.name))
 }
 
-fn is_labelled(mount: &Mount, service: &Service) -> bool {
+pub(super) fn is_labelled(mount: &Mount, service: &Service) -> bool {
     SHARES.items(&service.spec.labels).any(|it| name_of(mount).map(Path::new) == Some(Path::new(it)))
 }
 
@@ -116,21 +157,24 @@ fn is_labelled(mount: &Mount, service: &Service) -> bool {
 /// of the stack to each volume that is not external.
 fn is_meant(mount: &Mount, service: &Service, state: &State) -> bool {
     let is_external = !matches!(mount.source, MountSource::Bind(_)) && !mount.volume.labels.contains_key(label::STACK);
-    let is_it = |name: &str| name_of(mount).map(Path::new) == Some(Path::new(name));
-    is_external
-        || mount.bind.data.is_some()
-        || is_labelled(mount, service)
-        || state.claims_of_service(&service.spec.name).any(|claim| claim.data.is_some() && is_it(&claim.source))
+    is_external || mount.bind.data.is_some() || is_labelled(mount, service) || is_claimed(mount, service, state)
 }
 
 /// Whether both have the same image repository, or the same key in their files.
 pub(super) fn is_counterpart(a: &Service, b: &Service) -> bool {
-    let [a, b] = [a, b].map(|Service { spec, owner, .. }| {
-        let image = spec.container.image.parse::<Reference>().ok();
-        let key = owner.as_ref().and_then(|it| spec.name.as_str().strip_prefix(it.stack.as_str()));
-        (image.map(|it| (it.host().to_owned(), it.repository().to_owned())), key)
-    });
-    (a.0.is_some() && a.0 == b.0) || (a.1.is_some() && a.1 == b.1)
+    has_same_repository(&a.spec.container.image, &b.spec.container.image)
+        || (key_of(a).is_some() && key_of(a) == key_of(b))
+}
+
+/// What its name has behind that of its stack.
+pub(super) fn key_of(service: &Service) -> Option<&str> {
+    service.spec.name.as_str().strip_prefix(service.owner.as_ref()?.stack.as_str())
+}
+
+pub(super) fn has_same_repository(a: &str, b: &str) -> bool {
+    let [a, b] = [a, b]
+        .map(|image| image.parse::<Reference>().ok().map(|it| (it.host().to_owned(), it.repository().to_owned())));
+    a.is_some() && a == b
 }
 
 /// Whether a task of `new` could reach the files that `other` has behind its mount.
@@ -150,7 +194,7 @@ fn reaches(service: &Service, node: NodeId, theirs: &Mount, state: &State) -> bo
     fits(service, node, state) || (is_checked && state.writes_shared(node, theirs))
 }
 
-fn fits(service: &Service, node: NodeId, state: &State) -> bool {
+pub(super) fn fits(service: &Service, node: NodeId, state: &State) -> bool {
     state.nodes.get(&node).is_some_and(|it| !it.left && meets_constraints(it, &service.spec.placement))
 }
 
@@ -162,8 +206,8 @@ fn remedy(mount: &Mount) -> (String, String) {
         (_, None) => ("volume", "name", "give the volume 'external: true'"),
     };
     let remedy = format!(
-        "give each stack its own {own}, for example with a variable. If both shall have the same files, {key}, or give the \
-         service the label {}={name}",
+        "give each stack its own {own}, for example with a variable. If it shall take those files over or share them, {key}, \
+         or give the service the label {}={name}",
         SHARES.key()
     );
     (format!("{place} {name}"), remedy)

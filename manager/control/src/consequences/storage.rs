@@ -59,6 +59,18 @@ fn written(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
     spec.mounts().filter(move |mount| !mount.read_only && name_of(mount).is_some_and(|name| !is_own(name)))
 }
 
+/// Whether both are the same place, or one is a directory inside the other.
+pub(super) fn overlaps(a: &Mount, b: &Mount) -> bool {
+    let paths = a.host_source().map(Path::new).zip(b.host_source().map(Path::new));
+    is_same_place(a, b) || paths.is_some_and(|(x, y)| x != y && (x.starts_with(y) || y.starts_with(x)))
+}
+
+/// Whether a slot of the service has claimed the data behind this mount, also before the service was removed.
+pub(super) fn is_claimed(mount: &Mount, service: &Service, state: &State) -> bool {
+    let is_it = |name: &str| name_of(mount).map(Path::new) == Some(Path::new(name));
+    state.claims_of_service(&service.spec.name).any(|claim| claim.data.is_some() && is_it(&claim.source))
+}
+
 /// Volumes with different names may stand for one path, disk or share.
 pub(super) fn is_same_place(a: &Mount, b: &Mount) -> bool {
     let (x, y) = (Path::new(&a.volume.subpath), Path::new(&b.volume.subpath));

@@ -61,7 +61,10 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, intent: &Intent
         let name = &old.spec.name;
         let heirs = added.iter().filter(|new| new.replaces.contains(&old.id));
         found.warnings.extend(heirs.map(|new| taken_over(old, new, before, after)));
-        found.refusals.extend(left_database(old, &added, before).filter(|_| was_in_file(old)));
+        let leaving = after.stacks.get(stack).and_then(|it| it.leaving.as_ref());
+        let is_pruned =
+            !after.services.contains_key(&old.id) || leaving.is_some_and(|it| it.services.contains(&old.id));
+        found.refusals.extend(left_database(old, &added, is_pruned, before).filter(|_| was_in_file(old)));
         if was_in_file(old) && !(intent.rollback.is_some() && before.deploy_has_failed(stack)) {
             let kept = Vec::from_iter(after.services_of_stack(stack).filter(|it| is_in_file(it)));
             found.refusals.extend(left_storage(stack, old, &added, &kept, before, intent));
@@ -86,23 +89,31 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, intent: &Intent
 }
 
 /// Refuses a new service that has the image of a dropped one, and would start without its database in a volume without a name.
-fn left_database(old: &Service, added: &[&Service], before: &State) -> Option<Invalid> {
+/// The managers do not know the `VOLUME`s of a new image, so any new service may be the successor of a pruned database server.
+fn left_database(old: &Service, added: &[&Service], is_pruned: bool, before: &State) -> Option<Invalid> {
     let name = &old.spec.name;
     let mut claims = before.claims_of_service(name).filter(|it| it.data.is_some() && it.counts_for(&old.spec));
     let claim = claims.find(|claim| claim.last_use.as_ref().is_some_and(|it| it.holds.is_database()))?;
     let path = TaskPath::path_of_source(&claim.source)?;
-    let is_meant =
-        |new: &&Service| new.renamed_from.contains(&old.id) || GIVES_UP.items(&new.spec.labels).any(|it| it == path);
-    let new = added.iter().find(|new| is_counterpart(new, old)).filter(|_| !added.iter().any(is_meant))?;
+    let data = claim.data.as_ref()?;
+    let is_meant = |new: &&Service| {
+        new.renamed_from.contains(&old.id)
+            || GIVES_UP.items(&new.spec.labels).any(|it| it == path)
+            || new.spec.mounts().any(|it| name_of(it) == Some(data.storage.as_str()))
+    };
+    let is_server = is_pruned && claim.last_use.as_ref().is_some_and(|it| it.holds == Holds::Database);
+    let any = added.iter().find(|new| is_server && new.spec.job.is_none() && new.renamed_from.is_empty());
+    let new = added.iter().find(|new| is_counterpart(new, old)).or(any).filter(|_| !added.iter().any(is_meant))?;
+    let keep = data::how_to_keep(claim, data)?;
     let why = format!(
         "it would start without the database that {name} has at {path}. To rename that service, deploy with --prune, and \
-         change nothing else in it. To go on without that data, add 'x-shoal-gives-up: [{path}]' to the new service"
+         change nothing else in it. {keep}. To go on without that data, add 'x-shoal-gives-up: [{path}]' to the new service"
     );
     Some(Invalid::because("service", &new.spec.name, why))
 }
 
 /// Refuses a new service that has the image of a dropped one, and would start without its named volume or its directory. That
-/// is one with a database, or one in whose place the new service mounts another. `kept` are the services of the file.
+/// is one with a database, or one in whose place the new service mounts another. If both hold, its image does not matter. `kept` are the services of the file.
 fn left_storage(
     stack: &Name,
     old: &Service,
@@ -116,7 +127,7 @@ fn left_storage(
         return None;
     }
     let name = &old.spec.name;
-    let (new, lost) = added.iter().filter(|new| is_same_program(new, old)).find_map(|new| {
+    let (new, lost) = added.iter().find_map(|new| {
         let lost = BTreeSet::from_iter(before.claims_of_service(name).filter_map(|claim| {
             let (data, source) = (claim.data.as_ref()?, claim.source.as_str());
             let had = written_at(old, source)?;
@@ -126,7 +137,12 @@ fn left_storage(
                 || added.iter().any(|it| data::is_mounted(claim, data, &it.spec))
                 || GIVES_UP.items(&new.spec.labels).any(|it| [source, key].map(Path::new).contains(&Path::new(it)));
             let is_replaced = new.spec.mounts().any(|it| it.target == had.target && it.claimed_source().is_some());
-            (!is_settled && (is_replaced || has_database_at(old, source, before))).then_some(source)
+            let holds = claim.database.as_ref().map(|it| it.holds);
+            let is_left = match is_same_program(new, old) {
+                true => is_replaced || holds.is_some(),
+                false => is_replaced && holds == Some(Holds::Database),
+            };
+            (!is_settled && is_left).then_some(source)
         }));
         (!lost.is_empty()).then_some((new, lost))
     })?;
@@ -148,13 +164,6 @@ fn is_same_program(a: &Service, b: &Service) -> bool {
 
 fn written_at<'s>(service: &'s Service, source: &str) -> Option<&'s Mount> {
     service.spec.mounts().find(|it| !it.read_only && it.claimed_source() == Some(source))
-}
-
-fn has_database_at(service: &Service, source: &str, state: &State) -> bool {
-    state.tasks_of_service(service.id).any(|task| {
-        let mut databases = task.mounts.iter().filter(|it| it.holds.is_some_and(Holds::is_database));
-        databases.any(|it| task.source_of(it).as_deref() == Some(source))
-    })
 }
 
 fn may_hold_data(mount: &Mount) -> bool {

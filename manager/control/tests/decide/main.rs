@@ -8,6 +8,7 @@ mod claims;
 mod copies;
 mod data;
 mod data_changes;
+mod databases;
 mod fixed_addresses;
 mod global;
 mod health;

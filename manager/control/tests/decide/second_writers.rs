@@ -29,7 +29,7 @@ fn lab() -> Lab {
     lab
 }
 
-fn writer(name: &str, image: &str, mount: Mount) -> ServiceSpec {
+pub(crate) fn writer(name: &str, image: &str, mount: Mount) -> ServiceSpec {
     let mut spec = spec(name, 1);
     (spec.container.image, spec.container.mounts) = (image.to_owned(), vec![mount]);
     spec.container.args = vec![name.to_owned()];
@@ -37,13 +37,13 @@ fn writer(name: &str, image: &str, mount: Mount) -> ServiceSpec {
 }
 
 /// A volume that the file defines with this `name`.
-fn own(name: &str) -> Mount {
+pub(crate) fn own(name: &str) -> Mount {
     let mut mount = mount(name);
     mount.volume.labels.insert(STACK.to_owned(), "any".to_owned());
     mount
 }
 
-fn staging(service: &ServiceSpec) -> Command {
+pub(crate) fn staging(service: &ServiceSpec) -> Command {
     let mut command = deploy(&[service], true);
     let Command::DeployStack { name, .. } = &mut command else { unreachable!() };
     *name = "staging".parse().unwrap();
@@ -194,9 +194,11 @@ fn a_rename_without_a_file_waits_for_the_end_of_the_old_database() {
     let create = |spec: &ServiceSpec| Command::CreateService { spec: Box::new(spec.clone()) };
     has(&change(&mut lab, create(&pg)).unwrap_err(), "'shoal service rm shop_db'");
     lab.propose(Command::RemoveService { service: id(&lab, "shop_db") }).unwrap();
-    has(&change(&mut lab, create(&pg)).unwrap_err(), "when that has stopped");
-    lab.settle_in_time();
     change(&mut lab, create(&pg)).unwrap();
+    lab.lead_on();
+    assert_eq!(lab.in_slot(id(&lab, "shop_pg"), 1).node, None);
+    lab.settle_in_time();
+    assert_eq!(lab.running(id(&lab, "shop_pg")).len(), 1);
 
     up(&mut with_database(Holds::Database), &[&pg]);
     SHARES.add(&mut pg.labels, "/srv/pg");
@@ -236,7 +238,7 @@ fn a_service_that_is_renamed_with_its_volume_does_not_start_empty() {
     }
 }
 
-fn scale(lab: &mut Lab, name: &str, replicas: u32) -> Result<String, String> {
+pub(crate) fn scale(lab: &mut Lab, name: &str, replicas: u32) -> Result<String, String> {
     let present = lab.service(id(lab, name));
     let spec = Box::new(ServiceSpec { mode: Mode::Replicated { replicas }, ..present.spec.clone() });
     let command = Command::UpdateService { service: present.id, version: present.version, spec, rollback: false };
