@@ -21,9 +21,10 @@ use crate::scheduler::together::{Group, replicas};
 
 /// A claim with a database that its service mounts, or had last when it was removed.
 fn current<'s>(claim: &'s Claim, state: &State) -> Option<(&'s Data, &'s Database)> {
+    let database = claim.database.as_deref()?;
     let service = state.services.named(claim.of.service.as_str());
     let is_current = service.map_or(claim.was_written != Some(false), |it| claim.counts_for(&it.spec));
-    claim.data.as_ref().zip(claim.database.as_deref()).filter(|_| is_current)
+    claim.data.as_ref().zip(Some(database)).filter(|_| is_current)
 }
 
 /// Refuses a change that mounts a database at another path, or other files over a part of it. `old` is the service before, also
@@ -86,7 +87,11 @@ pub(super) fn left(new: &Service, [before, after]: [&State; 2], intent: &Intent)
         let (name, at) = (claim.of.service.as_str(), &database.at);
         let is_gone = [before, after].iter().all(|it| it.services.named(name).is_none()) && !intent.omitted.contains(name);
         let takes_path = spec.mounts().any(|it| at.is_at(&it.target) && !it.read_only && it.claimed_source().is_some());
-        let replaces = has_same_repository(&database.image, &spec.container.image) || (takes_path && database.holds == Holds::Database);
+        // A backup has the image of its server, and another command.
+        let is_client = !spec.container.args.is_empty() && !takes_path && !spec.is_server();
+        // Many programs use a path such as `/data`.
+        let is_in_its_place = takes_path && database.holds == Holds::Database && at.path().matches('/').count() > 1;
+        let replaces = is_in_its_place || (has_same_repository(&database.image, &spec.container.image) && !is_client);
         let item = if claim.is_unnamed() { at.path() } else { claim.source.as_str() };
         let key = item.strip_prefix(stack.as_str()).and_then(|rest| rest.strip_prefix('_')).unwrap_or(item);
         let names = [claim.source.as_str(), data.storage.as_str()].map(Path::new);

@@ -42,7 +42,9 @@ fn unsaved(old: Option<&Service>, spec: &ServiceSpec, state: &State) -> Option<S
 fn expiring(old: Option<&Service>, new: &Service, state: &State) -> Option<String> {
     let (name, keep) = (&new.spec.name, new.spec.snapshots.retention()?);
     let was = old.map(|old| &old.spec.snapshots).or_else(|| state.former_snapshots(name))?;
-    let is_shorter = was.retention().is_none_or(|was| keep < was);
+    // A schedule that is paused has had the default.
+    let had = was.retention().or(was.every.map(|_| SnapshotPolicy::DEFAULT_KEEP));
+    let is_shorter = had.is_none_or(|had| keep < had);
     let has_older = state.snapshots_since(name).is_some_and(|since| new.updated.since(since) > keep);
     let is_given_up = GIVES_UP.items(&new.spec.labels).any(|it| it == SNAPSHOTS);
     (is_shorter && has_older && !is_given_up).then(|| {

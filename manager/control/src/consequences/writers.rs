@@ -64,7 +64,9 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, intent: &Intent
         let leaving = after.stacks.get(stack).and_then(|it| it.leaving.as_ref());
         let is_pruned =
             !after.services.contains_key(&old.id) || leaving.is_some_and(|it| it.services.contains(&old.id));
-        found.refusals.extend(left_database(old, &added, is_pruned, before).filter(|_| was_in_file(old)));
+        found.refusals.extend(
+            left_database(old, &added, is_pruned && intent.rollback.is_none(), before).filter(|_| was_in_file(old)),
+        );
         if was_in_file(old) && !(intent.rollback.is_some() && before.deploy_has_failed(stack)) {
             let kept = Vec::from_iter(after.services_of_stack(stack).filter(|it| is_in_file(it)));
             found.refusals.extend(left_storage(stack, old, &added, &kept, before, intent));

@@ -147,14 +147,16 @@ fn shared_volumes<'s>(group: &[&'s ServiceSpec]) -> BTreeSet<&'s str> {
     group.iter().flat_map(|spec| written(spec)).filter(is_shared).collect()
 }
 
-/// Whether the replicas may each need files of their own. A reader, such as a backup, does not show that they can share them.
+/// Whether the replicas may each need files of their own. A reader shows that they share them only if it serves them, unlike a backup.
 fn may_be_cluster(spec: &ServiceSpec, group: &[&ServiceSpec]) -> bool {
     let has_members = spec.endpoint_mode == EndpointMode::DnsRr
         || spec.resolve_early
         || spec.containers().flat_map(ContainerSpec::texts).any(|it| it.contains(".Task.Slot"));
-    let has_other_writer =
-        |volume: &str| group.iter().any(|other| other.name != spec.name && written(other).any(|it| it == volume));
-    replicas(spec) > 1 && (has_members || !written(spec).all(has_other_writer))
+    let shares = |other: &ServiceSpec, volume: &str| {
+        written(other).any(|it| it == volume) || (other.is_server() && volumes(other).any(|it| it == volume))
+    };
+    let is_shared = |volume: &str| group.iter().any(|other| other.name != spec.name && shares(other, volume));
+    replicas(spec) > 1 && (has_members || !written(spec).all(is_shared))
 }
 
 fn volumes(spec: &ServiceSpec) -> impl Iterator<Item = &str> {

@@ -25,6 +25,7 @@ fn service(n: usize, words: &str) -> ServiceSpec {
             "global" => spec.mode = Mode::Global,
             "dnsrr" => spec.endpoint_mode = EndpointMode::DnsRr,
             "apart" => spec.placement.max_replicas_per_node = 1,
+            "routed" => spec.routes = vec!["a.test:80".parse().unwrap()],
             "on1" => spec = on(1, spec),
             "on2" => spec = on(2, spec),
             "A" => spec.container.mounts.push(Mount { read_only: true, ..mount("vol-a") }),
@@ -47,9 +48,10 @@ fn labelled(services: &[&str], lab: &Lab) -> (Vec<ServiceSpec>, bool) {
 #[test]
 fn new_sharers_get_one_host_and_replicas_with_files_of_their_own_spread() {
     type Services<'a> = &'a [&'a str];
-    let cases: [(Services<'_>, Services<'_>, &str, bool); 14] = [
+    let cases: [(Services<'_>, Services<'_>, &str, bool); 15] = [
         (&[], &["a", "A", "b"], "01", false),
         (&[], &["a three", "A"], "", true),
+        (&[], &["a three", "A routed"], "01", false),
         (&[], &["a three", "a"], "01", false),
         (&[], &["a", "A three"], "01", false),
         (&[], &["a three"], "", false),
