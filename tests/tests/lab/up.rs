@@ -114,6 +114,8 @@ fn the_first_release(project: &Project<'_>) -> anyhow::Result<()> {
 
     // A volume stays one, whatever this machine has there later.
     project.write("data/stray", "")?;
+    has(&project.sh("shoal up")?.failure(2)?, "./data/stray cannot arrive")?;
+    project.sh("mv data/stray data/.keep")?.success()?;
     let tasks = project.sh("shoal stack ps -q shop")?.success()?;
     let said = project.sh("touch app/version site/page; cd site; shoal up 2>&1")?.success()?;
     ensure!(!said.contains("changed") && !said.contains("sent shop_web") && !said.contains("sent ./"), "{said}");

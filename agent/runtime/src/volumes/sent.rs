@@ -165,8 +165,10 @@ impl Copied<'_> {
         }
         let is_private = |name: &&Name| record.marks.get(*name).is_some_and(|it| it.is_private);
         // Root reads the private files of any other user. A one-off command or a reader takes them from no other.
-        let is_free = record.reader.is_none_or(|it| it.0 == 0);
-        let takes = user.0 != 0 && sent.service.is_some() && (writes || is_free);
+        let is_roots = |name: &Name| tree.is_roots(&name.0).unwrap_or(false);
+        let is_free =
+            || record.reader.is_none_or(|it| it.0 == 0) && record.files.keys().filter(is_private).all(is_roots);
+        let takes = user.0 != 0 && sent.service.is_some() && (writes || is_free());
         let reader = record.reader.filter(|_| !takes).or(Some(user));
         let mut is_changed = std::mem::replace(&mut record.reader, reader) != reader;
         for name in record.files.keys().filter(|_| is_changed).filter(is_private) {

@@ -232,6 +232,11 @@ impl Tree {
         Ok(self.directory(path)?.is_some())
     }
 
+    /// Also true if nothing is there.
+    pub(super) fn is_roots(&self, path: &Path) -> io::Result<bool> {
+        Ok(self.find(path)?.is_none_or(|it| it.about.st_uid == 0))
+    }
+
     pub(super) fn database_at(&self, path: &Path) -> io::Result<Option<Kind>> {
         let Some(found) = self.find(path)? else { return Ok(None) };
         let bytes = if found.is(FileType::RegularFile) { found.about.st_size.unsigned_abs() } else { 0 };

@@ -66,7 +66,12 @@ impl Met {
         let code = self.statuses.keys().filter(|it| !is_placeholder(it) && !top.join(it).is_dir());
         let with_code = BTreeSet::from_iter(code.flat_map(|it| it.ancestors()));
         let is_free = |it: &&Path| it.file_name().is_some() && !with_code.contains(it);
-        let outermost = |path: &PathBuf| path.ancestors().take_while(is_free).last().unwrap_or(path).to_owned();
+        let marked =
+            BTreeSet::from_iter(self.statuses.keys().filter(|it| is_placeholder(it)).flat_map(|it| it.parent()));
+        let outermost = |path: &PathBuf| {
+            let free = || path.ancestors().take_while(is_free);
+            free().find(|it| marked.contains(it)).or(free().last()).unwrap_or(path).to_owned()
+        };
         self.ignored = self.ignored.iter().map(outermost).collect();
     }
 }
@@ -74,6 +79,10 @@ impl Met {
 /// Whether other users of this machine cannot read a file, or enter a directory.
 pub(super) fn is_closed(about: &Metadata) -> bool {
     !about.is_symlink() && about.mode() & if about.is_dir() { 0o001 } else { 0o004 } == 0
+}
+
+pub(super) fn is_gits(path: &Path) -> bool {
+    path.iter().any(|part| part == ".git")
 }
 
 /// Tasks write their own bytecode, so that of this machine would always conflict.
@@ -104,7 +113,7 @@ impl Source {
         repositories.extend(self.contents.git.clone().map(|git| (PathBuf::new(), compared(git, Path::new("")))));
         let mut databases = Databases::new(|path: &Path| Ok(database_at(&self.path.join(path))));
         let (digest, image) = pack_files(&self.path, &self.points, &mut |path, about| {
-            let (is_top, is_gits) = (path.as_os_str().is_empty(), path.iter().any(|part| part == ".git"));
+            let (is_top, is_gits) = (path.as_os_str().is_empty(), is_gits(path));
             let mut status = status(&repositories, path);
             if self.is_copy && is_bytecode(path) {
                 return Ok(Choice::Unsent);

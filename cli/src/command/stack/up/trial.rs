@@ -19,7 +19,7 @@ use super::{
     super::copies::{MERGE_TIMEOUT, NAMED_MAX, conflicts},
     found::{database_at, first_file, is_placeholder},
     git::would_ignore,
-    pack::{Met, is_bytecode, is_closed},
+    pack::{Met, is_bytecode, is_closed, is_gits},
 };
 use crate::{
     failure::{Exit, Failure},
@@ -184,20 +184,9 @@ impl Copy {
         let is_exempt =
             |it: &Path| self.is_decided(it) || is_bytecode(it) || database_at(&self.path.join(it)).is_some();
         let sent = Vec::from_iter(dropped.range(root..).take_while(|(it, _)| it.starts_with(root)));
-        // A file that cannot be read is the same.
-        let differs = |path: &Path, sha256: &str| {
-            let mut sum = Sha256::new();
-            match fs::metadata(self.path.join(path)).map(|it| it.is_file()) {
-                Ok(true) => {
-                    let read = File::open(self.path.join(path)).and_then(|mut it| io::copy(&mut it, &mut sum));
-                    read.is_ok() && format!("{:x}", sum.finalize()) != sha256
-                }
-                found => found.err().is_none_or(|it| it.kind() == io::ErrorKind::NotFound),
-            }
-        };
         let is_own =
             |path: &Path, it: &pb::DroppedFile| !is_exempt(path) && (!it.was_tracked || self.path.join(path).exists());
-        if let Some((path, _)) = sent.iter().find(|(path, it)| is_own(path, it) && differs(path, &it.sha256)) {
+        if let Some((path, _)) = sent.iter().find(|(path, it)| is_own(path, it) && self.differs(path, it)) {
             return Some(path.to_path_buf());
         }
         let is_known = |it: &Path| is_exempt(it) || dropped.contains_key(it) || self.path.join(it).is_symlink();
@@ -214,6 +203,18 @@ impl Copy {
                 .any(|(path, it)| is_own(path, it))
                 .then(|| first_file(&self.path, root, &is_known).ok()?)?,
             false => dropped.keys().any(|it| is_alike(it) && self.met.ignored.contains(*it)).then(|| root.to_owned()),
+        }
+    }
+
+    /// Whether this checkout lacks the version that was sent. A file that cannot be read counts as that.
+    fn differs(&self, path: &Path, sent: &pb::DroppedFile) -> bool {
+        let (path, mut sum) = (self.path.join(path), Sha256::new());
+        match fs::metadata(&path).map(|it| it.is_file()) {
+            Ok(true) => {
+                let read = File::open(path).and_then(|mut it| io::copy(&mut it, &mut sum));
+                read.is_ok() && format!("{:x}", sum.finalize()) != sent.sha256
+            }
+            found => found.err().is_none_or(|it| it.kind() == io::ErrorKind::NotFound),
         }
     }
 
@@ -235,7 +236,7 @@ impl Copy {
         let forced = BTreeSet::from_iter(tracked.iter().filter(|it| ignored.contains(**it)).map(|it| it.parent()));
         let (mut unclear, mut with_code) = (Vec::new(), BTreeSet::new());
         for path in others {
-            match (ignored.contains(path), dropped[path].was_tracked) {
+            match (ignored.contains(path) && !is_gits(path), dropped[path].was_tracked) {
                 (true, false) => kept.push(path),
                 (true, true) if !forced.contains(&path.parent()) => unclear.push(path),
                 _ => with_code.extend(path.ancestors()),
@@ -257,8 +258,9 @@ impl Copy {
         for (path, file) in dropped.iter().filter(|(path, _)| self.path.join(path).exists()) {
             match (path.ancestors().filter(is_private).last(), file.is_private) {
                 (Some(closed), false) => _ = private.insert(closed.to_owned()),
-                (None, true) => _ = public.insert(path.to_path_buf()),
-                (Some(_), true) | (None, false) => {}
+                // Another checkout's file of this name says nothing about the cluster's.
+                (None, true) if !self.differs(path, file) => _ = public.insert(path.to_path_buf()),
+                (Some(_), true) | (None, _) => {}
             }
         }
         (private, public)
@@ -338,6 +340,8 @@ mod tests {
         assert_eq!(Vec::from_iter(rules.kept), [".env", "media", "old/.env"]);
         assert_eq!(Vec::from_iter(rules.private), [".env"]);
         assert_eq!(Vec::from_iter(judged("mkdir media; echo 1 >media/b", &["media/b"], &[]).1.public), ["media/b"]);
+        assert_eq!(judged("mkdir media; echo 2 >media/b", &["media/b"], &["media"]).1.public, BTreeSet::new());
+        assert_eq!(judged("true", &["+.git/logs/dist/a"], &[]), (String::new(), Rules::default()));
     }
 
     #[test]
