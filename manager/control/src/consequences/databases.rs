@@ -14,8 +14,7 @@ use std::path::Path;
 use super::{
     Intent,
     data::{how_to_keep, quoted, undoes_failure},
-    stacks::{fits, has_same_repository, is_labelled, key_of},
-    storage::{is_same_place, name_of, overlaps},
+    storage::{fits, has_same_repository, is_labelled, is_same_place, key_of, name_of, overlaps},
 };
 use crate::scheduler::together::{Group, replicas};
 
@@ -88,7 +87,7 @@ pub(super) fn left(new: &Service, [before, after]: [&State; 2], intent: &Intent)
         let is_gone = [before, after].iter().all(|it| it.services.named(name).is_none()) && !intent.omitted.contains(name);
         let takes_path = spec.mounts().any(|it| at.is_at(&it.target) && !it.read_only && it.claimed_source().is_some());
         // A backup has the image of its server, and another command.
-        let is_client = !spec.container.args.is_empty() && !takes_path && !spec.is_server();
+        let is_client = spec.container.args != database.args && !takes_path && !spec.is_server();
         // Many programs use a path such as `/data`.
         let is_in_its_place = takes_path && database.holds == Holds::Database && at.path().matches('/').count() > 1;
         let replaces = is_in_its_place || (has_same_repository(&database.image, &spec.container.image) && !is_client);

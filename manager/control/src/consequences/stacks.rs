@@ -2,7 +2,7 @@
 //! or on those of a database that runs.
 
 use shoal_common::{
-    Invalid, NodeId, Reference, label,
+    Invalid, NodeId, label,
     service::{Mount, MountSource},
     setting::{ONE_OFF, SHARES},
     unnamed::Holds,
@@ -10,9 +10,13 @@ use shoal_common::{
 use shoal_state::{Service, State, Task};
 use std::{collections::BTreeSet, path::Path};
 
-use super::databases;
-use super::storage::{gained, is_claimed, is_running, is_same_place, name_of, overlaps, rests, written_by};
-use crate::meets_constraints;
+use super::{
+    databases,
+    storage::{
+        fits, gained, has_same_repository, is_claimed, is_labelled, is_running, is_same_place, key_of, name_of,
+        overlaps, rests, written_by,
+    },
+};
 
 /// Only what the service begins to write to is judged. `old` is that service before, also under another name.
 pub(super) fn second_writer(old: Option<&Service>, new: &Service, before: &State) -> Option<Invalid> {
@@ -149,10 +153,6 @@ pub(super) fn is_recorded(service: &Service, state: &State) -> bool {
     deploys.is_some_and(|it| it.present.spec.services.iter().any(|it| it.spec.name == service.spec.name))
 }
 
-pub(super) fn is_labelled(mount: &Mount, service: &Service) -> bool {
-    SHARES.items(&service.spec.labels).any(|it| name_of(mount).map(Path::new) == Some(Path::new(it)))
-}
-
 /// Whether the file says that others have this data too, or the service has had it before it was removed. Clients give the label
 /// of the stack to each volume that is not external.
 fn is_meant(mount: &Mount, service: &Service, state: &State) -> bool {
@@ -164,17 +164,6 @@ fn is_meant(mount: &Mount, service: &Service, state: &State) -> bool {
 pub(super) fn is_counterpart(a: &Service, b: &Service) -> bool {
     has_same_repository(&a.spec.container.image, &b.spec.container.image)
         || (key_of(a).is_some() && key_of(a) == key_of(b))
-}
-
-/// What its name has behind that of its stack.
-pub(super) fn key_of(service: &Service) -> Option<&str> {
-    service.spec.name.as_str().strip_prefix(service.owner.as_ref()?.stack.as_str())
-}
-
-pub(super) fn has_same_repository(a: &str, b: &str) -> bool {
-    let [a, b] = [a, b]
-        .map(|image| image.parse::<Reference>().ok().map(|it| (it.host().to_owned(), it.repository().to_owned())));
-    a.is_some() && a == b
 }
 
 /// Whether a task of `new` could reach the files that `other` has behind its mount.
@@ -192,10 +181,6 @@ fn may_meet(new: &Service, other: &Service, theirs: &Mount, state: &State) -> bo
 fn reaches(service: &Service, node: NodeId, theirs: &Mount, state: &State) -> bool {
     let is_checked = theirs.host_source().is_none() || state.host_path(node, theirs).is_some();
     fits(service, node, state) || (is_checked && state.writes_shared(node, theirs))
-}
-
-pub(super) fn fits(service: &Service, node: NodeId, state: &State) -> bool {
-    state.nodes.get(&node).is_some_and(|it| !it.left && meets_constraints(it, &service.spec.placement))
 }
 
 fn remedy(mount: &Mount) -> (String, String) {

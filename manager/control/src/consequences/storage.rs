@@ -1,12 +1,16 @@
 //! Whether two services write to the same files.
 
 use shoal_common::{
+    NodeId, Reference,
     directory::DataKind,
     service::{Mode, Mount, MountSource, RestartCondition, ServiceSpec},
+    setting::SHARES,
     task::TaskState,
 };
 use shoal_state::{Service, State};
 use std::path::Path;
+
+use crate::meets_constraints;
 
 /// The name of the volume or the path of the host, as the spec has it.
 pub(super) fn name_of(mount: &Mount) -> Option<&str> {
@@ -78,4 +82,23 @@ pub(super) fn is_same_place(a: &Mount, b: &Mount) -> bool {
         || a.host_source().is_some_and(|path| b.host_source().map(Path::new) == Some(Path::new(path)))
         || (a.volume.backing == b.volume.backing && a.volume.backing.as_ref().is_some_and(|it| it.kind != "tmpfs"));
     has_same_root && (x.starts_with(y) || y.starts_with(x))
+}
+
+pub(super) fn is_labelled(mount: &Mount, service: &Service) -> bool {
+    SHARES.items(&service.spec.labels).any(|it| name_of(mount).map(Path::new) == Some(Path::new(it)))
+}
+
+/// What its name has behind that of its stack.
+pub(super) fn key_of(service: &Service) -> Option<&str> {
+    service.spec.name.as_str().strip_prefix(service.owner.as_ref()?.stack.as_str())
+}
+
+pub(super) fn has_same_repository(a: &str, b: &str) -> bool {
+    let [a, b] = [a, b]
+        .map(|image| image.parse::<Reference>().ok().map(|it| (it.host().to_owned(), it.repository().to_owned())));
+    a.is_some() && a == b
+}
+
+pub(super) fn fits(service: &Service, node: NodeId, state: &State) -> bool {
+    state.nodes.get(&node).is_some_and(|it| !it.left && meets_constraints(it, &service.spec.placement))
 }

@@ -47,6 +47,7 @@ pub struct Claim {
 pub struct Database {
     pub holds: Holds,
     pub image: String,
+    pub args: Vec<String>,
     pub stack: Option<Name>,
     pub at: TaskPath,
     /// The container's mounts at that path and below it. An image's `VOLUME` has none.

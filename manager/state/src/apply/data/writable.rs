@@ -121,6 +121,7 @@ impl State {
             Box::new(Database {
                 holds,
                 image: container.image.clone(),
+                args: container.args.clone(),
                 stack: self.owner_of_task(task).map(|it| it.stack.clone()),
                 at: mount.at.clone(),
                 mounts: container.mounts.iter().filter(is_inside).cloned().collect(),
