@@ -1,7 +1,7 @@
 //! A project after its first day: edited files, writes of tasks, and connections that break. The judges are files and processes.
 
 use anyhow::ensure;
-use shoal_tests::{Lab, Output, Shape, eventually, in_lab};
+use shoal_tests::{Lab, Output, Shape, built, eventually, in_lab};
 use std::{fs, path::PathBuf, time::Duration};
 
 const USUAL: &str = "x-usual: &usual {image: page, pull_policy: never, stop_grace_period: 1s, command: idle, \
@@ -23,7 +23,12 @@ impl<'l> Project<'l> {
     }
 
     pub(super) fn run(&self, line: &str) -> anyhow::Result<Output> {
-        self.lab.exec("m1", ["sh", "-ec", &format!("cd '{}'; {line}", self.dir.display())])
+        // The lab of an earlier release has no program called `shoal`.
+        let programs = built()?.with_file_name("");
+        self.lab.exec(
+            "m1",
+            ["sh", "-ec", &format!("PATH=$PATH:'{}'; cd '{}'; {line}", programs.display(), self.dir.display())],
+        )
     }
 
     pub(super) fn says(&self, line: &str, expected: &str) -> anyhow::Result<()> {

@@ -143,7 +143,9 @@ fn a_copy_of_the_last_release_keeps_its_files_and_runs_no_old_build() -> anyhow:
         let project = Project::new(&lab, SITES)?;
         let up = |line: &str| project.run(&format!("{line}; '{}' up", new.display()));
         // Git fails in a checkout of another user, and that release then takes each file for untracked.
-        project.run(&format!("{CHECKOUT}; chown 1234 .; '{}' up; chown 0 .", old.display()))?.success()?;
+        project
+            .run(&format!("{CHECKOUT}; touch Dockerfile; chown 1234 .; '{}' up; chown 0 .", old.display()))?
+            .success()?;
         let (files, tasks) = ("/code/.env /code/dist/app", "shoal compose ps -q");
         project.says(&readable("web", "33", files), "secret 1")?;
         let before = project.run(tasks)?.success()?;
