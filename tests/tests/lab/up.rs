@@ -154,7 +154,7 @@ fn a_release_sends_one_layer_and_a_failed_build_nothing(project: &Project<'_>) -
         "compose.yaml",
         &COMPOSE.replace("./site:/www/site:ro", "./site:/www/site").replace("./motd:/etc/motd", "./gone.conf:/gone:ro"),
     )?;
-    project.write("site/rows.sqlite", "")?;
+    project.write("site/rows.sqlite", "SQLite format 3\0")?;
     project.sh("echo '  odd: {image: shop_web, working_dir: here}' >>compose.yaml")?.success()?;
     let refusal = project.sh("shoal up")?.failure(2)?;
     ["./site is a writable directory", "./gone.conf does not exist", "here"]
