@@ -123,11 +123,12 @@ impl Agent {
             answering: BTreeSet::new(),
             routed_elsewhere: BTreeSet::new(),
         };
-        // Until the kernel has been read, report the WireGuard keys that the managers already know. Otherwise other hosts would
+        // Until the kernel has been read, report the keys of turns that the managers already know. Otherwise other hosts would
         // stop sending to this one whenever its daemon starts.
         let own = membership.credentials.current().node;
         let keys = assignment_rx.borrow().tunnels.get(&own).map(|own| own.keys.clone()).unwrap_or_default();
-        let (found, found_rx) = watch::channel(LinkFacts { underlay_mtu: facts.underlay_mtu, keys });
+        let (found, found_rx) =
+            watch::channel(LinkFacts { underlay_mtu: facts.underlay_mtu, keys, passes_trial: None });
         let [for_tasks, for_network] = [(); 2].map(|()| watch::Sender::new(assignment_rx.borrow().clone()));
         let (for_tasks_rx, corrected_rx) = (for_tasks.subscribe(), for_network.subscribe());
         let corrections = Corrections {
@@ -135,7 +136,6 @@ impl Agent {
             assigned: assignment_rx.clone(),
             for_tasks,
             for_network,
-            found: found_rx.clone(),
             peers: Peers {
                 credentials: membership.credentials.clone(),
                 control_port: membership.description.control_addr.port(),
@@ -157,7 +157,9 @@ impl Agent {
             Files::new(host.run_dir(), manager_rx.clone()),
             session_state_rx.clone(),
         );
+        forever(owner, "agent: trial", probes::trial::run(host.clone(), found.clone()));
         let reconciler = Reconciler::new(&host, facts, found, corrected_rx.clone(), tasks.waiting(), converged);
+        forever(owner, "agent: greetings", reconciler.greetings().run(host.clone()));
         let (served, served_rx) = watch::channel(BTreeSet::new());
         let names =
             GuestNames::new(tasks.names().clone(), host.clone(), assignment_rx.clone(), converged_rx.clone(), served);

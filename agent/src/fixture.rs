@@ -106,6 +106,7 @@ pub(crate) fn row(id: u64, node: NodeId, serving: bool) -> Arc<EndpointAssignmen
         serving,
         early: false,
         keeps_name: false,
+        tunnel: None,
         is_host: false,
     })
 }
@@ -124,6 +125,7 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
             proxy: Default::default(),
             claimed: Default::default(),
             snapshots: Default::default(),
+            tunnel: Default::default(),
             key_turn: None,
             trust: Default::default(),
             reports_mounts: false,

@@ -51,7 +51,6 @@ pub mod helper;
 mod history;
 mod host;
 mod kept_logs;
-mod learned_keys;
 mod leases;
 mod memory;
 mod network;

@@ -44,7 +44,7 @@ use crate::{
     task::{DesiredState, Endpoint, Slot, Start, TaskState},
     timeline::{Position, Timeline},
     trust::Trust,
-    tunnel::{PublicKey, Turn},
+    tunnel::{PublicKey, TunnelDuty, TunnelPeer, Turn},
     views::Views,
     writable::SlotData,
 };
@@ -84,7 +84,7 @@ tables::assignment! {
     b'g' guests: BTreeMap<WorkloadId, Arc<GuestAssignment>>,
     /// The services that have ports on every host of the cluster, or routes.
     b'i' ingress: BTreeMap<ServiceId, Arc<IngressAssignment>>,
-    /// The hosts with WireGuard links, this one included. Empty if this node sends nothing encrypted.
+    /// The hosts with the links of a [`Turn`], this one included. Empty if this node sends nothing through such links.
     b'w' tunnels: OrdMap<NodeId, Arc<TunnelAssignment>>,
     /// The tasks that this node has to prepare for, before the tasks that they replace may end.
     #[serde(rename = "pulls")]
@@ -119,7 +119,9 @@ pub struct NodeAssignment {
     #[cfg(feature = "next-level")]
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub next_level: String,
-    /// The current key rotation of the WireGuard links. `None`: no network is encrypted, so the node has no such links.
+    #[serde(default, skip_serializing_if = "TunnelDuty::is_none")]
+    pub tunnel: TunnelDuty,
+    /// `None`: the cluster has a transport, or no network asks for encryption.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key_turn: Option<Turn>,
     /// The other DNS schemas (Kubernetes, Mesos) in which the node's resolver also answers.
@@ -219,7 +221,7 @@ impl NetworkKind {
     }
 }
 
-/// Where a host's WireGuard links are, and their keys.
+/// Where a host's links of each [`Turn`] are, and their keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TunnelAssignment {
@@ -234,6 +236,9 @@ pub struct EndpointAssignment {
     pub endpoint: Endpoint,
     pub node: NodeId,
     pub vtep: Vtep,
+    /// `None` unless the cluster is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<TunnelPeer>,
     /// `None` for a standalone container.
     pub service: Option<ServiceId>,
     /// The name by which the container is found, such as `web.1`. Unique among live tasks of the network.
@@ -481,6 +486,11 @@ impl Assignment {
     /// The other DNS schemas in which the node's resolver also answers.
     pub fn views(&self) -> Views {
         self.node.as_ref().map(|node| node.views.clone()).unwrap_or_default()
+    }
+
+    /// Whether the connections of this service cross the routing mesh inside a tunnel.
+    pub fn encrypts_mesh(&self, row: &IngressAssignment) -> bool {
+        row.encrypted || self.node.as_ref().is_some_and(|node| node.tunnel.encrypts())
     }
 
     /// The container whose network stack this one uses, which is usually the container itself.

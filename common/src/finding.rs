@@ -206,8 +206,16 @@ codes! {
          open, allow it in the firewall of HOST";
     PathBroken: Error,
         "Packets of an overlay leave one host, and do not reach the other, or do not come back.",
-        "let UDP pass between these hosts in every firewall and security group: port 4789, or the tunnels' ports if \
-         the network is encrypted";
+        "let UDP port 4789 (or the cluster's own data path port) pass between these hosts in every firewall and security \
+         group; if a device between them lets only VXLAN pass there, run 'shoal cluster update --encrypted=false'";
+    NotEncrypted: Error,
+        "The cluster waits to be encrypted. Until then, overlays and published ports cross the hosts' network in clear, \
+         unless their network has the option encrypted.",
+        "remove the cause, and the cluster switches by itself; if its hosts need no encryption, run 'shoal cluster update \
+         --encrypted=false'";
+    TunnelMissing: Error,
+        "A host of an encrypted cluster can make no tunnel, so its overlays and published ports reach no other host.",
+        "on HOST, load the kernel module wireguard or provide /dev/net/tun, and restart the daemon";
     PathNarrow: Error,
         "Small packets pass between two hosts, and large ones vanish without an error. Connections open, and hang at \
          the first large message.",

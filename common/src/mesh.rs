@@ -45,6 +45,10 @@ pub struct MeshConfig {
     pub index: NodeIndex,
     /// The smallest underlay MTU of all hosts in the mesh.
     pub underlay: Mtu,
+    /// Whether connections may go on in the half of the mesh that had the links of a [`crate::tunnel::Turn`]. The cluster's
+    /// transport then carries both halves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub joins_halves: bool,
 }
 
 /// Another host in the mesh.
@@ -54,6 +58,9 @@ pub struct MeshPeer {
     #[serde(rename = "seat")]
     pub index: NodeIndex,
     pub vtep: Vtep,
+    /// `None` unless the cluster is encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<crate::tunnel::TunnelPeer>,
 }
 
 /// A host with tasks of a service, as the ingress nodes see it.

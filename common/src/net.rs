@@ -20,6 +20,8 @@ impl Vni {
     pub const LAST: Vni = Vni(0x00ff_ffff);
     /// The VNI of the routing mesh ([`crate::mesh`]).
     pub const MESH: Vni = Vni(4095);
+    /// The VNI of [`crate::tunnel::TunnelDuty::Trial`].
+    pub const TRIAL: Vni = Vni(4094);
 
     pub fn get(self) -> u32 {
         self.0
@@ -51,6 +53,15 @@ impl fmt::Display for Vni {
 
 /// The address of a VXLAN tunnel end point: a host's underlay address.
 pub type Vtep = IpAddr;
+
+/// Whether the address is of the internet, and not of a LAN or a VPN.
+pub fn is_public(address: IpAddr) -> bool {
+    match address {
+        // 100.64.0.0/10 is for carriers (RFC 6598), and VPNs such as Tailscale use it.
+        IpAddr::V4(v4) => !(v4.is_private() || v4.is_loopback() || v4.is_link_local() || v4.to_bits() >> 22 == 0x191),
+        IpAddr::V6(v6) => !(v6.is_unique_local() || v6.is_loopback() || v6.is_unicast_link_local()),
+    }
+}
 
 /// A link's maximum transmission unit in bytes: at least what IPv6 demands (RFC 8200 §5).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -157,8 +157,8 @@ pub struct NetworkSpec {
     pub mtu: Option<Mtu>,
     #[serde(default)]
     pub labels: Labels,
-    /// Whether hosts encrypt the traffic of this overlay (`--opt encrypted`). In a request, `None` means the cluster's
-    /// default.
+    /// Whether this overlay asks for encryption (`--opt encrypted`). An encrypted cluster encrypts all overlays, and a plain one
+    /// has none that asks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub encrypted: Option<bool>,
     /// Whether each host with containers on this overlay has an address there too (`--opt host-access`).
@@ -175,7 +175,7 @@ impl NetworkSpec {
         Exit::of(self.internal, matches!(self.driver, Driver::Macvlan(_)))
     }
 
-    pub fn is_encrypted(&self) -> bool {
+    pub fn asks_for_encryption(&self) -> bool {
         self.encrypted == Some(true)
     }
 }

@@ -12,7 +12,7 @@ use crate::{
     Invalid, Level, Mtu, NodeId, Platform,
     condition::{Condition, Effect},
     service::{Amount, generic::Offer},
-    tunnel::{PublicKey, Turn},
+    tunnel::{HostTunnel, PublicKey, Turn},
 };
 use ipnet::IpNet;
 
@@ -108,7 +108,10 @@ pub struct NodeDescription {
     /// `None`: the host has opted out of a default bridge.
     #[serde(default)]
     pub default_bridge: Option<DefaultBridge>,
-    /// The public keys of the host's WireGuard links, by key rotation.
+    /// `None` below level 9, and if the host has neither the kernel's WireGuard nor `/dev/net/tun`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tunnel: Option<HostTunnel>,
+    /// The public keys of the host's links of each [`Turn`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub keys: BTreeMap<Turn, PublicKey>,
     /// The generic resources of the host, such as GPUs. Tasks cannot share them.
@@ -143,8 +146,8 @@ pub struct NodeDescription {
     pub unreached_only: BTreeMap<NodeId, Transport>,
 }
 
-/// How the packets of an overlay or of the routing mesh cross the hosts' network. Each has its own UDP ports, so a firewall may
-/// break one alone.
+/// How the packets of an overlay or of the routing mesh cross the hosts' network. A cluster that has no transport yet uses
+/// both, at different UDP ports, so a firewall may break one alone.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Transport {
     Vxlan,
@@ -160,6 +163,16 @@ impl Transport {
 impl NodeDescription {
     pub const MAX_LOCAL: usize = 64;
     pub const MAX_UNREACHED: usize = 24;
+
+    /// The description as a cluster of this level can log it.
+    #[must_use]
+    pub fn at_level(self, level: Level) -> Self {
+        Self { tunnel: self.tunnel.filter(|_| level >= Level::V0_5), ..self }
+    }
+
+    pub fn is_behind_nat(&self) -> bool {
+        self.tunnel.is_some_and(|tunnel| tunnel.peer.is_behind_nat)
+    }
 
     /// Whether the host can run an image that exists for these platforms. An empty list means that they are unknown, so
     /// the host may try.

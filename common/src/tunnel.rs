@@ -1,43 +1,76 @@
 //! The encrypted tunnels between hosts: WireGuard links.
 
+mod turn;
+
 use data_encoding::BASE64;
 use serde::{Deserialize, Serialize};
-use std::{fmt, str::FromStr};
+use std::{collections::BTreeSet, fmt, str::FromStr};
 
-use crate::Invalid;
+use crate::{Invalid, Vtep};
 
-/// The public key of a WireGuard link (Curve25519). The private key never leaves the kernel or the process that holds
-/// the link.
+pub use turn::Turn;
+
+/// On a node, with the value `false`: the cluster becomes plain, and not encrypted, when it reaches level 9.
+pub const ENCRYPTED_LABEL: &str = "shoal.encrypted";
+
+/// The public key of a host's WireGuard link (Curve25519). The private key never leaves the host.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PublicKey(pub [u8; 32]);
 
-/// The number of a WireGuard key rotation, called a turn. Each turn has its own links, so the previous turn's links
-/// carry packets until the new ones work. 0 means that no network was ever encrypted.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Turn(pub u64);
+/// What other hosts must know of a host's tunnel. It is part of each row that leads them to the host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TunnelPeer {
+    pub key: PublicKey,
+    /// Whether a manager has seen the host at an address that it neither has nor advertises. Other hosts learn that
+    /// address from its packets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_behind_nat: bool,
+}
 
-impl Turn {
-    /// This turn and the previous one. A host has links for both.
-    pub fn and_last(self) -> impl Iterator<Item = Turn> {
-        (self.0.saturating_sub(1).max(1)..=self.0).map(Turn)
-    }
+/// The tunnel in a host's description.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct HostTunnel {
+    pub peer: TunnelPeer,
+    /// Whether the host passes its [`TunnelDuty::Trial`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub passes_trial: bool,
+}
 
-    /// This turn and the next one, which together use all tunnel ports. Empty if no network was ever encrypted.
-    pub fn and_next(self) -> impl Iterator<Item = Turn> {
-        let turns = if self.0 == 0 { 0..0 } else { self.0..self.0 + 2 };
-        turns.map(Turn)
-    }
-
-    /// The UDP port of this turn's links. Turns alternate between two ports above the VXLAN port.
-    pub fn port(self, data_path_port: u16) -> u16 {
-        let own = if self.0.is_multiple_of(2) { 10_000 } else { 10_001 };
-        data_path_port.checked_add(own).unwrap_or_else(|| data_path_port.wrapping_sub(own))
+impl HostTunnel {
+    pub fn with(key: PublicKey) -> Self {
+        Self { peer: TunnelPeer { key, is_behind_nat: false }, passes_trial: false }
     }
 }
 
-impl fmt::Display for Turn {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.0.fmt(f)
+/// A host's part in the cluster's transport.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub enum TunnelDuty {
+    /// The cluster is plain, or below level 9.
+    #[default]
+    None,
+    /// The cluster waits to be encrypted. The host shows that packets pass at the data path port to one of these hosts and
+    /// back. Without hosts, it passes at once.
+    Trial(BTreeSet<Vtep>),
+    /// All overlays and the routing mesh take the tunnel. Other hosts know its key at this address.
+    Carry { vtep: Vtep, is_behind_nat: bool },
+    /// The cluster is encrypted, and this machine is a copy. A tunnel with the original's key would draw its traffic.
+    Withdrawn,
+}
+
+impl TunnelDuty {
+    pub fn is_none(&self) -> bool {
+        *self == Self::None
+    }
+
+    /// Whether no packet of an overlay or of the routing mesh may leave the host outside the tunnel.
+    pub fn encrypts(&self) -> bool {
+        match self {
+            Self::None | Self::Trial(_) => false,
+            Self::Carry { .. } | Self::Withdrawn => true,
+        }
     }
 }
 
@@ -65,16 +98,6 @@ impl FromStr for PublicKey {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_host_has_the_links_of_two_turns_on_two_ports() {
-        let turns = |n| Turn(n).and_last().map(|turn| turn.0).collect::<Vec<_>>();
-        assert_eq!((turns(0), turns(1), turns(2), turns(9)), (vec![], vec![1], vec![1, 2], vec![8, 9]));
-        assert_eq!((Turn(8).port(4789), Turn(9).port(4789)), (14_789, 14_790));
-        for port in [1024, 49_151, 60_000, u16::MAX] {
-            assert_ne!(Turn(8).port(port), Turn(9).port(port), "{port}");
-        }
-    }
 
     #[test]
     fn a_key_reads_back_what_it_prints() {

@@ -11,7 +11,7 @@ use shoal_manager::{Encryption, membership::backup};
 use shoal_proto::pb::{self, local_node_server::LocalNode, node_disk_server::NodeDisk as _};
 use shoal_rt::{JoinToken, chunks, tasks};
 use shoal_runtime::{ContainerState, Images};
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 use tokio::{sync::oneshot, task::spawn_blocking};
 use tonic::{Request, Response, Status, Streaming};
 
@@ -76,12 +76,8 @@ impl LocalNode for Local {
             0 => None,
             n => Some(u16::try_from(n).map_err(|_| invalid("data-path-port", n, "1024 to 49151"))?),
         };
-        let key_life = match r.key_life_ms {
-            0 => Encryption::default().key_life,
-            n => Duration::from_millis(n),
-        };
         let init = Init {
-            encryption: Encryption { by_default: r.encrypted, key_life },
+            encryption: Encryption::of(r.encrypted.unwrap_or(true)),
             advertise_addr: r.advertise_addr,
             address_pools,
             subnet_prefix_len,

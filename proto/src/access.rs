@@ -144,7 +144,6 @@ impl Call {
 
             // The host may have been off when the caller was promoted. It listens only while it has no session.
             Call::NodePeersAnnounceManager => (Member, Host),
-            Call::NodePeersExchangeKeys => (Node, Host),
             Call::NodePeersReportServing => (Node, Host),
             Call::NodePeersIdentify => (Member, Host),
 
@@ -383,7 +382,7 @@ mod tests {
         for call in [ControlGetCluster, ControlListTasks, ControlBackup, ControlGetUnlockKey, DispatcherAssignments] {
             assert!(!call.changes_cluster() && call.needs_state(), "{call:?}");
         }
-        for call in [RaftVote, LocalNodeUnlock, LocalNodeContinueAlone, NodeContainersExec, NodePeersExchangeKeys] {
+        for call in [RaftVote, LocalNodeUnlock, LocalNodeContinueAlone, NodeContainersExec, NodePeersReportServing] {
             assert!(!call.changes_cluster() && !call.needs_state(), "{call:?}");
         }
     }

@@ -76,6 +76,7 @@ fn host(services: u32, tasks: u32) -> Assignment {
                 serving: true,
                 early: false,
                 keeps_name: false,
+                tunnel: None,
                 is_host: false,
             };
             a.endpoints.entry(BLUE).or_default().insert(WorkloadId(n.into()), Arc::new(endpoint));

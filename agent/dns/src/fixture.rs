@@ -68,6 +68,7 @@ pub(crate) fn endpoint(network: NetworkId, service: u64, name: &str, v4: &str, s
         serving,
         early: false,
         keeps_name: false,
+        tunnel: None,
         is_host: false,
     }
 }

@@ -15,6 +15,7 @@ use tokio::process::{Child, Command};
 
 use ipnet::IpNet;
 use shoal_common::LinkName;
+use shoal_tunnel::PrivateKey;
 
 use crate::{
     announce, apply,
@@ -26,7 +27,7 @@ use crate::{
     monitor::Changes,
     namespaces::{Adopted, Namespaces},
     netlink::conntrack::Connection,
-    netlink::{Refusal, route},
+    netlink::{Refusal, route, wireguard::Wireguard},
     netns, observe,
     ours::is_ours,
     probe::{self, Probe},
@@ -59,6 +60,17 @@ impl Kernel {
     pub fn open(config: KernelConfig) -> Result<Self, Error> {
         let KernelConfig { run_dir, host_ns, program } = config;
         Ok(Self { inner: Arc::new(Namespaces::open(run_dir, host_ns, program)?), translation: Arc::default() })
+    }
+
+    /// New WireGuard links get this key, and the cluster's tunnel is replaced if it has another.
+    pub fn use_key(&self, key: PrivateKey) {
+        *self.inner.key.lock() = Some(key);
+    }
+
+    /// Whether this host has the kernel's WireGuard, or what the one in user space needs.
+    pub async fn has_tunnels(&self) -> bool {
+        let inner = self.inner.clone();
+        blocking(move || shoal_tunnel::is_available() || matches!(inner.host().enter(Wireguard::open), Ok(Ok(_)))).await
     }
 
     /// Lists the host's namespace, those of guests, and all that we or an earlier daemon have created.

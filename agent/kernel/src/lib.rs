@@ -46,4 +46,5 @@ pub use kernel::{Kernel, KernelConfig};
 pub use modules::load_br_netfilter;
 pub use monitor::Changes;
 pub use netlink::{Refusal, conntrack::Connection};
+pub use shoal_tunnel::PrivateKey;
 pub use underlay::HostFacts;

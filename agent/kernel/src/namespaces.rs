@@ -3,6 +3,7 @@
 use parking_lot::{Mutex, MutexGuard};
 use shoal_common::{LinkName, MacAddr, WorkloadId};
 use shoal_plan::Ns;
+use shoal_tunnel::PrivateKey;
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -23,6 +24,7 @@ pub(crate) struct Namespaces {
     run_dir: PathBuf,
     host_path: PathBuf,
     program: PathBuf,
+    pub(crate) key: Mutex<Option<PrivateKey>>,
     runtime: runtime::Handle,
     dirty: Arc<Dirty>,
     host: Arc<Namespace>,
@@ -55,6 +57,7 @@ impl Namespaces {
             run_dir,
             host_path,
             program,
+            key: Mutex::default(),
             runtime,
             dirty,
             host,
@@ -79,7 +82,9 @@ impl Namespaces {
         match ns {
             Ns::Host => self.host_path.clone(),
             Ns::Guest(guest) => self.adopted().get(&guest).map(|adopted| adopted.path.clone()).unwrap_or_default(),
-            Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) => netns_dir(&self.run_dir).join(ns.to_string()),
+            Ns::Tunnel | Ns::Mesh | Ns::Trial | Ns::Sandbox(_) | Ns::Task(_) => {
+                netns_dir(&self.run_dir).join(ns.to_string())
+            }
         }
     }
 
@@ -137,6 +142,10 @@ impl Namespaces {
         &self.program
     }
 
+    pub(crate) fn tunnel_key(&self) -> io::Result<PrivateKey> {
+        self.key.lock().clone().ok_or_else(|| io::Error::other("this host has no key for its tunnel"))
+    }
+
     /// The path of the control socket of a user-space WireGuard link.
     pub(crate) fn tunnel(&self, link: &LinkName) -> PathBuf {
         tunnel_dir(&self.run_dir).join(link.as_str())
@@ -158,7 +167,9 @@ impl Namespaces {
         self.open.lock().remove(&ns);
         match ns {
             Ns::Guest(guest) => drop(self.adopted().remove(&guest)),
-            Ns::Host | Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) => netns::delete(&self.path(ns))?,
+            Ns::Host | Ns::Tunnel | Ns::Mesh | Ns::Trial | Ns::Sandbox(_) | Ns::Task(_) => {
+                netns::delete(&self.path(ns))?
+            }
         }
         match std::fs::remove_file(memory(&self.run_dir, ns)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

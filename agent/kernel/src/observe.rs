@@ -167,7 +167,7 @@ impl Reading {
             }
             let mine = match self.namespace.ns {
                 Ns::Host => is_ours(message),
-                Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_) => {
+                Ns::Tunnel | Ns::Mesh | Ns::Trial | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_) => {
                     !FALLBACK_TUNNELS.contains(&name)
                 }
             };
@@ -251,7 +251,7 @@ impl Reading {
     }
 
     /// Reads the state of WireGuard links. A TUN link whose process does not answer is reported as `LinkKind::Other`,
-    /// so that the plan replaces it.
+    /// so that the plan replaces it. So is the cluster's tunnel if it has another key, or runs another program than the daemon.
     fn tunnels(&mut self, kernel: &Namespaces) -> Result<(), Refusal> {
         if self.namespace.ns != Ns::Tunnel {
             return Ok(());
@@ -271,7 +271,11 @@ impl Reading {
                     .ok(),
                 _ => None,
             };
-            if let Some(seen) = seen {
+            let is_current = |seen: &shoal_tunnel::LinkState| {
+                kernel.tunnel_key().ok().is_none_or(|key| key.public() == seen.key)
+                    && seen.program.is_none_or(|it| Some(it) == shoal_tunnel::program_id(kernel.program()))
+            };
+            if let Some(seen) = seen.filter(|seen| *name != names::tunnel() || is_current(seen)) {
                 link.kind = LinkKind::Wireguard { port: seen.port };
                 link.key = Some(seen.key);
                 link.peers = seen.peers.into_iter().collect();
@@ -285,7 +289,7 @@ impl Reading {
     fn flows(&mut self) -> Result<(), Refusal> {
         let Some(table) = self.seen.tables.get(&Family::Inet) else { return Ok(()) };
         let own: BTreeSet<IpAddr> = match self.namespace.ns {
-            Ns::Tunnel | Ns::Mesh | Ns::Task(_) | Ns::Guest(_) => return Ok(()),
+            Ns::Tunnel | Ns::Mesh | Ns::Trial | Ns::Task(_) | Ns::Guest(_) => return Ok(()),
             Ns::Sandbox(_) => BTreeSet::new(),
             Ns::Host => {
                 let ours = self.seen.links.values().map(|link| &link.addresses);

@@ -31,6 +31,7 @@ pub mod routing;
 pub mod self_managed;
 mod shared;
 mod transit;
+pub mod trial;
 pub mod world;
 
 pub use announce::{Announcements, announcements};

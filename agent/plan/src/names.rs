@@ -56,6 +56,7 @@ pub const fn sysctls(ns: Ns) -> &'static [&'static str] {
             "net/ipv6/conf/default/disable_ipv6",
         ],
         Ns::Mesh => &[BRIDGE_FILTERS_V4, BRIDGE_FILTERS_V6],
+        Ns::Trial => &[],
         Ns::Sandbox(_) => &[
             "net/ipv4/ip_forward",
             "net/ipv6/conf/all/forwarding",
@@ -166,15 +167,20 @@ pub fn mesh_vxlan(encrypted: bool) -> LinkName {
     link(format!("vx{}", u8::from(encrypted)))
 }
 
-/// The WireGuard link for the keys of one key rotation (turn), in [`Ns::Tunnel`].
-pub fn tunnel(turn: Turn) -> LinkName {
+/// The WireGuard link of an encrypted cluster, in [`Ns::Tunnel`].
+pub fn tunnel() -> LinkName {
+    link(format!("{TUNNEL_PREFIX}0"))
+}
+
+/// The WireGuard link of a turn, in [`Ns::Tunnel`].
+pub fn tunnel_of(turn: Turn) -> LinkName {
     // The limit keeps the name short enough. No cluster reaches it, because a turn takes at least 30 s.
     link(format!("{TUNNEL_PREFIX}{}", turn.0.min(999_999_999_999)))
 }
 
-/// The key rotation (turn) in the name of a WireGuard link.
+/// The turn in the name of a WireGuard link.
 pub fn turn_of(link: &LinkName) -> Option<Turn> {
-    link.as_str().strip_prefix(TUNNEL_PREFIX)?.parse().ok().map(Turn)
+    link.as_str().strip_prefix(TUNNEL_PREFIX)?.parse().ok().filter(|turn| *turn > 0).map(Turn)
 }
 
 /// The sandbox's end of its uplink, which is a veth pair to the host.

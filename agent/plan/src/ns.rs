@@ -16,6 +16,8 @@ pub enum Ns {
     Tunnel,
     /// Connects the host with the VXLAN links of the routing mesh ([`crate::mesh`]).
     Mesh,
+    /// Has the VXLAN link of a trial ([`crate::trial`]).
+    Trial,
     /// One per network that a task of this host is on: its bridge, its VXLAN link, its VIPs.
     Sandbox(NetworkId),
     /// One per task or standalone container.
@@ -32,6 +34,7 @@ impl fmt::Display for Ns {
             Ns::Tunnel => f.pad("tunnel"),
             // The file of the namespace outlives an upgrade, so it keeps the mesh's former name.
             Ns::Mesh => f.pad("relay"),
+            Ns::Trial => f.pad("trial"),
             Ns::Sandbox(network) => network.fmt(f),
             Ns::Task(task) => task.fmt(f),
             Ns::Guest(guest) => f.pad(&format!("{GUEST}{}", guest.0)),
@@ -46,13 +49,14 @@ impl FromStr for Ns {
             "host" => Ok(Ns::Host),
             "tunnel" => Ok(Ns::Tunnel),
             "relay" => Ok(Ns::Mesh),
+            "trial" => Ok(Ns::Trial),
             _ => s
                 .parse()
                 .map(Ns::Sandbox)
                 .or_else(|_| s.parse().map(Ns::Task))
                 .ok()
                 .or_else(|| s.strip_prefix(GUEST)?.parse().ok().map(WorkloadId).map(Ns::Guest))
-                .ok_or_else(|| Invalid::new("namespace", s, "host, tunnel, relay, net-N, task-N or guest-N")),
+                .ok_or_else(|| Invalid::new("namespace", s, "host, tunnel, relay, trial, net-N, task-N or guest-N")),
         }
     }
 }

@@ -75,7 +75,7 @@ pub enum Op {
         through: Ns,
         mtu: Mtu,
     },
-    /// Creates the link with a new private key in the host's namespace, so that its socket stays on the underlay. Then
+    /// Creates the link with the host's private key in the host's namespace, so that its socket stays on the underlay. Then
     /// moves it to `ns` under its final name.
     AddWireguard {
         ns: Ns,

@@ -169,7 +169,7 @@ fn is_ours(ns: Ns, link: &LinkName) -> bool {
     match ns {
         // In the host's namespace, only our own links are observed.
         Ns::Host => true,
-        Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) => true,
+        Ns::Tunnel | Ns::Mesh | Ns::Trial | Ns::Sandbox(_) => true,
         // A container may create links of its own.
         Ns::Task(_) => link.as_str().starts_with("eth"),
         // The runtime and its plugins may create links there too. Ours are deleted together with their other end.
@@ -261,7 +261,8 @@ fn missing_links(
             LinkKind::Vxlan { vni, local, port, through } if !here => {
                 let (vni, local, port, through, mtu) = (*vni, *local, *port, *through, link.mtu);
                 steps.add_links.push(Op::AddVxlan { ns, link: name.clone(), vni, local, port, through, mtu });
-                made(ns, name, link, now);
+                // The kernel chooses its first MAC address.
+                made(ns, name, &Link::new(link.kind.clone(), mtu), now);
             }
             LinkKind::Wireguard { port } if !here => {
                 steps.add_links.push(Op::AddWireguard { ns, link: name.clone(), port: *port, mtu: link.mtu });
@@ -417,15 +418,22 @@ fn differences(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut St
 
 fn peers(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut Steps) {
     let (gone, come) = shared::differences(&have.peers, &want.peers);
-    // Do not reset the endpoint of a WireGuard peer that answers, even if it sends from another of its addresses.
-    let is_reached =
-        |new: &Peer| have.answering.contains(&new.key) && gone.iter().any(|old| (old.key, old.ip) == (new.key, new.ip));
-    let stays = |key: &PublicKey| come.iter().any(|new| new.key == *key);
+    let (had, has) = (by_key(&gone), by_key(&come));
+    // Do not reset the endpoint of a peer that answers from another of its addresses, or that is behind NAT.
+    let is_reached = |new: &Peer| {
+        (have.answering.contains(&new.key) || want.roaming.contains(&new.key))
+            && had.get(&new.key).is_some_and(|old| Peer { at: new.at, ..**old } == *new)
+    };
+    let stays = |key: &PublicKey| has.contains_key(key);
     let gone: Vec<PublicKey> = gone.iter().map(|old| old.key).filter(|key| !stays(key)).collect();
     let come: Vec<Peer> = come.iter().filter(|new| !is_reached(new)).copied().collect();
     if !gone.is_empty() || !come.is_empty() {
         steps.entries.push(Op::SetPeers { ns, link: name.clone(), gone, come });
     }
+}
+
+fn by_key(peers: &[Peer]) -> BTreeMap<PublicKey, &Peer> {
+    peers.iter().map(|peer| (peer.key, peer)).collect()
 }
 
 fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {

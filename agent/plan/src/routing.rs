@@ -85,6 +85,6 @@ pub fn link(ns: Ns) -> Option<LinkName> {
     match ns {
         Ns::Host => Some(mesh::link()),
         Ns::Sandbox(_) => Some(names::uplink()),
-        Ns::Tunnel | Ns::Mesh | Ns::Guest(_) | Ns::Task(_) => None,
+        Ns::Tunnel | Ns::Mesh | Ns::Trial | Ns::Guest(_) | Ns::Task(_) => None,
     }
 }

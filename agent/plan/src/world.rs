@@ -149,6 +149,8 @@ pub struct Link {
     pub key: Option<PublicKey>,
     /// Observed for a WireGuard link: the peers with a valid session. Their last handshake is less than 180 s ago.
     pub answering: BTreeSet<PublicKey>,
+    /// Desired for a WireGuard link: the peers behind NAT. Only their packets tell where they are.
+    pub roaming: Set<PublicKey>,
 }
 
 impl Link {
@@ -170,6 +172,7 @@ impl Link {
             peers: Set::new(),
             key: None,
             answering: BTreeSet::new(),
+            roaming: Set::new(),
         }
     }
 
@@ -193,8 +196,7 @@ pub enum LinkKind {
         port: u16,
         through: Ns,
     },
-    /// Created in the host's namespace, where its UDP socket stays, and moved here. Its private key is drawn when it is
-    /// created, and stored nowhere else.
+    /// Created in the host's namespace, where its UDP socket stays, and moved here. It gets the host's private key.
     Wireguard {
         port: u16,
     },
@@ -251,7 +253,7 @@ pub struct Neighbour {
     pub mac: MacAddr,
 }
 
-/// The other end of a tunnel. Keepalives every 25 s keep its session valid.
+/// The other end of a tunnel.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Peer {
     pub key: PublicKey,
@@ -259,6 +261,9 @@ pub struct Peer {
     pub ip: IpAddr,
     /// Its address on the underlay. The observed one may differ, because WireGuard follows a peer that moves.
     pub at: SocketAddr,
+    /// Whether it gets packets only while there is traffic, and no keepalives. A tunnel process of release 0.4 knows no such field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_quiet: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,7 +2,7 @@
 
 use shoal_common::NodeId;
 use shoal_proto::{
-    convert::{serving, tunnel_keys, tunnel_keys_bytes},
+    convert::serving,
     pb::{self, node_peers_server},
 };
 use shoal_rt::{Boxed, Peer};
@@ -72,16 +72,5 @@ impl node_peers_server::NodePeers for Peers {
             return Err(Status::failed_precondition("this host follows a manager"));
         }
         Ok(Response::new(pb::ReportServingReply {}))
-    }
-
-    async fn exchange_keys(&self, request: Request<pb::TunnelKeys>) -> Result<Response<pb::TunnelKeys>, Status> {
-        let caller = caller(&request)?;
-        if !self.host.assignment().tunnels.contains_key(&caller) {
-            return Err(Status::permission_denied(format!("this host has no tunnel to {caller}")));
-        }
-        let keys =
-            tunnel_keys(request.into_inner().keys).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        self.host.learn_keys(caller, keys);
-        Ok(Response::new(pb::TunnelKeys { keys: tunnel_keys_bytes(&self.host.own_keys().borrow()) }))
     }
 }

@@ -3,7 +3,6 @@
 //!
 //! Corrections are only in memory, and the stored assignment stays the managers' own.
 
-mod keys;
 mod peers;
 mod serving;
 
@@ -14,7 +13,7 @@ use shoal_common::assignment::{
 use std::sync::Arc;
 use tokio::sync::watch;
 
-use crate::{Host, network::progress::LinkFacts, session::SessionState};
+use crate::{Host, session::SessionState};
 pub(crate) use peers::Peers;
 
 pub(crate) struct Corrections {
@@ -24,7 +23,6 @@ pub(crate) struct Corrections {
     pub(crate) for_tasks: watch::Sender<Arc<Assignment>>,
     pub(crate) for_network: watch::Sender<Arc<Assignment>>,
     pub(crate) session_state: watch::Receiver<SessionState>,
-    pub(crate) found: watch::Receiver<LinkFacts>,
     pub(crate) peers: Peers,
 }
 
@@ -32,15 +30,11 @@ impl Corrections {
     /// Never returns.
     pub(crate) async fn run(self) {
         let Self { host, peers, session_state, .. } = &self;
-        tokio::join!(
-            self.publish(),
-            serving::spread(host, peers, session_state.clone()),
-            keys::exchange(host, peers, session_state.clone(), self.found.clone()),
-        );
+        tokio::join!(self.publish(), serving::spread(host, peers, session_state.clone()),);
     }
 
     async fn publish(&self) {
-        let (mut assigned, mut keys) = (self.assigned.clone(), self.host.learned_keys().subscribe());
+        let mut assigned = self.assigned.clone();
         let (mut observed, mut session_state) = (self.host.observed().subscribe(), self.session_state.clone());
         let mut working = self.host.working().subscribe();
         let send = |to: &watch::Sender<Arc<Assignment>>, next: Arc<Assignment>| {
@@ -55,7 +49,6 @@ impl Corrections {
             let own = serving::own(&self.host, &next);
             known.serving.extend((!own.is_empty()).then(|| (self.peers.own(), own)));
             correct(&mut next, &known);
-            keys.borrow_and_update().apply(&mut next);
             send(&self.for_tasks, Arc::clone(&next));
             correct_own_tasks(&mut next, &known);
             send(&self.for_network, next);
@@ -64,7 +57,6 @@ impl Corrections {
                 Ok(()) = session_state.changed() => {}
                 _ = observed.changed() => {}
                 _ = working.changed() => {}
-                _ = keys.changed() => {}
             }
         }
     }

@@ -239,8 +239,9 @@ impl Paths {
             Some((row.node, transport(assignment, *network)?))
         });
         let dark = observed.dark.iter();
-        let dark =
-            dark.filter_map(|(service, node)| Some((*node, Transport::of(assignment.ingress.get(service)?.encrypted))));
+        let dark = dark.filter_map(|(service, node)| {
+            Some((*node, Transport::of(assignment.encrypts_mesh(assignment.ingress.get(service)?))))
+        });
         let failing = BTreeSet::from_iter(broken.chain(silent).chain(dark));
         let only = |node: &NodeId| {
             let mut all = failing.iter().filter(|(peer, _)| peer == node);

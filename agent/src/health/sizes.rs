@@ -88,7 +88,13 @@ pub(super) fn mesh_targets(assignment: &Assignment) -> impl Iterator<Item = Mesh
             let peer = row.hosts.get(&node)?.mesh.filter(|it| it.has_v4 || it.has_v6)?;
             let side = Side { index: mesh.index, encrypted: row.encrypted };
             let to = (side.to(if peer.has_v4 { Ip::V4 } else { Ip::V6 }, peer.to.index), port).into();
-            Some(MeshTarget { service: *service, node, to, is_encrypted: row.encrypted, vtep: peer.to.vtep })
+            Some(MeshTarget {
+                service: *service,
+                node,
+                to,
+                is_encrypted: assignment.encrypts_mesh(row),
+                vtep: peer.to.vtep,
+            })
         })
     })
 }
@@ -97,7 +103,7 @@ pub(super) fn mesh_targets(assignment: &Assignment) -> impl Iterator<Item = Mesh
 fn of_mesh(assignment: &Assignment) -> BTreeMap<Path, Target> {
     let mut all = BTreeMap::new();
     let Some(mesh) = assignment.node.as_ref().and_then(|node| node.mesh) else { return all };
-    let encrypts = assignment.ingress.values().any(|row| row.encrypted);
+    let encrypts = assignment.ingress.values().any(|row| assignment.encrypts_mesh(row));
     for MeshTarget { node, to, is_encrypted, vtep, .. } in mesh_targets(assignment).filter(|it| it.to.is_ipv4()) {
         let target = Target::Port { to, room_bytes: mesh.underlay.room_in_overlay(vtep, encrypts) };
         all.entry(Path { node, network: None, is_encrypted, vtep }).or_insert(target);

@@ -4,6 +4,7 @@ use shoal_common::{
     Invalid, Level, Mtu,
     node::{DefaultBridge, NodeDescription},
     service::Amount,
+    tunnel::HostTunnel,
 };
 use shoal_plan::{Namespace, Ns, names};
 use std::{
@@ -11,7 +12,7 @@ use std::{
     net::{IpAddr, SocketAddr},
 };
 
-use super::{Error, Host};
+use super::{Error, Host, tunnel_key};
 
 impl Host {
     /// Refuses subnets for a new default bridge that overlap with those of another link. An existing bridge is not
@@ -21,7 +22,7 @@ impl Host {
         world.namespaces.get(&Ns::Host).map_or(Ok(()), |host| may_have_bridge(host, wanted)).map_err(Error::Bridge)
     }
 
-    /// How the host describes itself to the managers.
+    /// How the host describes itself to the managers. This gives it a key for its tunnel, unless it has one.
     pub async fn describe(
         &self,
         hostname: String,
@@ -41,7 +42,11 @@ impl Host {
         let facts = self.0.kernel.host_facts(vtep).await.map_err(Error::Network)?;
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         let underlay_mtu: Mtu = facts.mtu;
+        let key = tunnel_key::open(&self.0.tunnel_key).map_err(Error::TunnelKey)?;
+        let tunnel = HostTunnel::with(key.public());
+        self.0.kernel.use_key(key);
         Ok(NodeDescription {
+            tunnel: self.0.kernel.has_tunnels().await.then_some(tunnel),
             boot_id: self.0.boot.id,
             unplugged: facts.unplugged.into_iter().collect(),
             keys: Default::default(),

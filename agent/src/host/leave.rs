@@ -50,6 +50,7 @@ impl Host {
             failures.push(format!("cannot delete secrets and configs: {error}"));
         }
         failures.extend(self.clear_kernel().await);
+        failures.extend(shoal_rt::durable::remove(&self.0.tunnel_key).err().map(|error| chain(&error)));
         if let Err(error) = self.delete_stored_assignment() {
             failures.push(error.to_string());
         }

@@ -3,6 +3,7 @@
 mod description;
 mod leave;
 mod standing;
+mod tunnel_key;
 
 use parking_lot::Mutex;
 use shoal_common::{
@@ -39,7 +40,6 @@ use crate::{
     floating,
     health::HealthReport,
     kept_logs::KeptLogs,
-    learned_keys::{Keys, LearnedKeys},
     network_check::Checks,
     proxy,
     resolver::Client,
@@ -95,6 +95,8 @@ pub enum Error {
         #[source]
         source: io::Error,
     },
+    #[error("cannot generate a key for this host's tunnel")]
+    TunnelKey(#[source] io::Error),
     #[error("cannot read the boot id of this host")]
     Boot(#[source] io::Error),
     #[error("cannot read how much memory this host has from /proc/meminfo")]
@@ -123,6 +125,7 @@ struct Inner {
     program: PathBuf,
     run_dir: PathBuf,
     access_log_dir: PathBuf,
+    tunnel_key: PathBuf,
     cgroup_parent: String,
     proxy_memory_bytes: u64,
     kept_logs: KeptLogs,
@@ -148,7 +151,6 @@ struct Inner {
     answered: watch::Sender<LanAddresses>,
     /// The addresses of managers that they have announced, or that a user has named. See `Managers::addresses`.
     announced: watch::Sender<BTreeMap<NodeId, SocketAddr>>,
-    learned_keys: watch::Sender<LearnedKeys>,
     /// What this host knows about the backends on other hosts.
     observed: watch::Sender<Observed>,
     /// See [`Host::set_has_manager`]. It changes only under the lock of `observed`.
@@ -157,8 +159,6 @@ struct Inner {
     working: watch::Sender<Option<BTreeSet<WorkloadId>>>,
     /// What this host has found at the paths that services mount.
     paths: watch::Sender<HostPaths>,
-    /// The public keys that this host's tunnels have now.
-    own_keys: watch::Sender<Keys>,
     /// The assignment of the running agent. It is empty if no agent runs.
     assignment: Mutex<watch::Receiver<Arc<Assignment>>>,
     networks: Mutex<Option<Box<dyn Networks>>>,
@@ -219,6 +219,7 @@ impl Host {
             proxy_memory_bytes,
             run_dir: config.run_dir,
             access_log_dir: config.data_dir.join("access"),
+            tunnel_key: config.data_dir.join(tunnel_key::FILE),
             dns_listen: config.dns_listen,
             restic: Restic::new(&config.data_dir),
             snapshot_pause_max: config.snapshot_pause_max,
@@ -232,12 +233,10 @@ impl Host {
             lacks_secrets: AtomicBool::new(false),
             released: watch::Sender::default(),
             answered: watch::Sender::default(),
-            learned_keys: watch::Sender::default(),
             observed: watch::Sender::default(),
             has_manager: AtomicBool::new(false),
             working: watch::Sender::default(),
             paths: watch::Sender::default(),
-            own_keys: watch::Sender::default(),
             announced: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
             networks: Mutex::default(),
@@ -308,18 +307,6 @@ impl Host {
     /// Whether [`Self::ask_for_secrets`] was called since the last time.
     pub(crate) fn take_wish_for_secrets(&self) -> bool {
         self.0.lacks_secrets.swap(false, Ordering::Relaxed)
-    }
-
-    pub(crate) fn own_keys(&self) -> &watch::Sender<Keys> {
-        &self.0.own_keys
-    }
-
-    pub(crate) fn learned_keys(&self) -> &watch::Sender<LearnedKeys> {
-        &self.0.learned_keys
-    }
-
-    pub(crate) fn learn_keys(&self, node: NodeId, keys: Keys) {
-        self.0.learned_keys.send_if_modified(|learned| learned.note(&self.assignment(), node, keys));
     }
 
     pub(crate) fn observed(&self) -> &watch::Sender<Observed> {

@@ -3,6 +3,7 @@
 mod anchors;
 mod debounce;
 mod default_routes;
+pub(crate) mod greetings;
 pub(crate) mod ports;
 pub(crate) mod progress;
 pub(crate) mod reconcile;

@@ -52,8 +52,10 @@ pub(crate) struct Converged {
 pub(crate) struct LinkFacts {
     /// The current MTU of the underlay.
     pub(crate) underlay_mtu: Mtu,
-    /// The keys of this host's WireGuard links.
+    /// The keys of this host's links of turns.
     pub(crate) keys: BTreeMap<Turn, PublicKey>,
+    /// `None` until a trial has a result.
+    pub(crate) passes_trial: Option<bool>,
 }
 
 /// Why a namespace is not as it should be.

@@ -9,7 +9,7 @@ mod publish;
 mod rounds;
 
 use shoal_common::{
-    WorkloadId,
+    Vtep, WorkloadId,
     assignment::{Assignment, GuestAssignment},
     chain,
     condition::Condition,
@@ -35,6 +35,7 @@ use tokio_util::sync::CancellationToken;
 use super::{
     anchors,
     debounce::Debounce,
+    greetings::Greetings,
     ports::Ports,
     progress::{Converged, Failure, LinkFacts},
     scope,
@@ -68,6 +69,9 @@ pub(crate) struct Reconciler {
     found: watch::Sender<LinkFacts>,
     /// The keys of the WireGuard peers that answer ([`HostFacts::answering`]), as observed last.
     answering: BTreeSet<PublicKey>,
+    greetings: Greetings,
+    /// The new peers of a tunnel that does not work yet.
+    ungreeted: BTreeSet<Vtep>,
     /// [`HostFacts::routed_elsewhere`], as observed last.
     routed_elsewhere: BTreeSet<WorkloadId>,
     assignment: watch::Receiver<Arc<Assignment>>,
@@ -132,6 +136,8 @@ impl Reconciler {
             facts,
             found,
             answering: BTreeSet::new(),
+            greetings: Greetings::default(),
+            ungreeted: BTreeSet::new(),
             routed_elsewhere: BTreeSet::new(),
             assignment,
             blocked,
@@ -152,6 +158,10 @@ impl Reconciler {
             settle: Debounce::default(),
             first: true,
         }
+    }
+
+    pub(crate) fn greetings(&self) -> Greetings {
+        self.greetings.clone()
     }
 
     /// Runs until `shutdown`. Leaves everything as it is then.

@@ -11,6 +11,7 @@ pub(crate) mod health_report;
 mod packet;
 pub(crate) mod release;
 pub(crate) mod send;
+pub(crate) mod trial;
 
 use shoal_common::{
     WorkloadId,

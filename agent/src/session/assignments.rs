@@ -8,6 +8,7 @@ use shoal_common::{
     finding::Code,
     node::NodeDescription,
     task::DesiredState,
+    tunnel::{HostTunnel, TunnelDuty},
 };
 use shoal_proto::{
     parts::Joined,
@@ -31,12 +32,13 @@ impl Session {
         arrivals: &watch::Sender<Arrivals>,
         stall: &mut Stall,
     ) -> End {
-        let LinkFacts { underlay_mtu, keys } = self.found.borrow().clone();
+        let LinkFacts { underlay_mtu, keys, passes_trial } = self.found.borrow().clone();
         let Surroundings { underlay, unplugged, routes, own, floating, mut conditions, unreached, unreached_only } =
             self.surroundings.borrow().clone();
         conditions.extend(stall.condition());
         let announces_shutdown = conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
         let description = NodeDescription {
+            tunnel: self.description.tunnel.map(|it| HostTunnel { passes_trial: passes_trial == Some(true), ..it }),
             underlay_mtu,
             keys,
             underlay,
@@ -157,6 +159,7 @@ impl Session {
         stopped.preparations.clear();
         if let Some(node) = &mut stopped.node {
             (node.floating, node.proxy, node.snapshots.orders) = Default::default();
+            node.tunnel = if node.tunnel.encrypts() { TunnelDuty::Withdrawn } else { TunnelDuty::None };
         }
         self.override_assignment(stopped).await;
     }

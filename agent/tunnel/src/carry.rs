@@ -8,7 +8,6 @@ use boringtun::{
 };
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use parking_lot::RwLock;
-use rand::TryRngCore as _;
 use shoal_common::{Mtu, tunnel::PublicKey};
 use shoal_plan::Peer;
 use std::{
@@ -20,9 +19,10 @@ use std::{
 };
 
 use crate::{
+    PrivateKey,
     peers::{self, Peers},
     udp::{Batch, Udp},
-    wire::LinkState,
+    wire::{LinkState, program_id},
 };
 
 /// The most handshakes per second. Above that rate, a sender must first prove its address with a cookie.
@@ -47,26 +47,24 @@ pub(crate) struct Tunnel {
 }
 
 impl Tunnel {
-    /// Draws a new private key, which never leaves this process.
-    pub(crate) fn new(link: File, udp: Udp, port: u16, mtu: Mtu) -> io::Result<Self> {
-        let mut drawn = [0; 32];
-        rand::rngs::OsRng.try_fill_bytes(&mut drawn).map_err(io::Error::other)?;
-        let secret = StaticSecret::from(drawn);
+    pub(crate) fn new(private: &PrivateKey, link: File, udp: Udp, port: u16, mtu: Mtu) -> Self {
+        let secret = StaticSecret::from(private.0);
         let key = x25519::PublicKey::from(&secret);
         let limiter = RateLimiter::new(&key, HANDSHAKES);
         let mtu = usize::try_from(mtu.get()).unwrap_or(MAX_PACKET_BYTES);
-        Ok(Self { secret, key, limiter, link, udp, port, mtu, peers: RwLock::default() })
+        Self { secret, key, limiter, link, udp, port, mtu, peers: RwLock::default() }
     }
 
     pub(crate) fn seen(&self) -> LinkState {
         let (peers, answering) = self.read(Peers::seen);
-        LinkState { key: PublicKey(self.key.to_bytes()), port: self.port, peers, answering }
+        let program = program_id("/proc/self/exe".as_ref());
+        LinkState { key: PublicKey(self.key.to_bytes()), port: self.port, peers, answering, program }
     }
 
     pub(crate) fn set(&self, gone: &[PublicKey], come: &[Peer]) {
         let mut peers = self.peers.write();
         gone.iter().for_each(|key| peers.remove(*key));
-        come.iter().for_each(|new| peers.set(new, &self.secret));
+        come.iter().for_each(|new| peers.set(new));
     }
 
     fn read<T>(&self, f: impl FnOnce(&Peers) -> T) -> T {
@@ -76,15 +74,18 @@ impl Tunnel {
     /// Sends the handshakes and keepalives that are due. Call it several times per second.
     pub(crate) fn tick(&self) {
         let mut buffer = [0; 256];
-        for peer in self.read(Peers::all) {
+        // Without this, the limit would count all handshakes since the start.
+        self.limiter.reset_count();
+        for peer in self.read(Peers::awake) {
             let mut state = peer.state();
-            let is_new = std::mem::take(&mut state.is_new);
-            let due = match state.tunn.update_timers(&mut buffer) {
+            let (is_new, is_quiet) = (state.is_unused(), state.is_quiet);
+            let tunn = state.tunn(&self.secret);
+            let due = match tunn.update_timers(&mut buffer) {
                 // WireGuard gives up a handshake after 90 s. Start over, so that the tunnel recovers when the peer returns.
-                TunnResult::Err(WireGuardError::ConnectionExpired) => {
-                    state.tunn.format_handshake_initiation(&mut buffer, false)
+                TunnResult::Err(WireGuardError::ConnectionExpired) if !is_quiet => {
+                    tunn.format_handshake_initiation(&mut buffer, false)
                 }
-                TunnResult::Done if is_new => state.tunn.format_handshake_initiation(&mut buffer, false),
+                TunnResult::Done if is_new && !is_quiet => tunn.format_handshake_initiation(&mut buffer, false),
                 due => due,
             };
             if let TunnResult::WriteToNetwork(packet) = due {
@@ -119,7 +120,7 @@ impl Tunnel {
         packet[length..padded].fill(0);
         let mut state = peer.state();
         let at = state.at;
-        let written = match state.tunn.encapsulate(&packet[..padded], batch.next_buffer()) {
+        let written = match state.tunn(&self.secret).encapsulate(&packet[..padded], batch.next_buffer()) {
             TunnResult::WriteToNetwork(sent) => sent.len(),
             // The packet is queued until a handshake is complete.
             _ => 0,
@@ -152,28 +153,31 @@ impl Tunnel {
         };
         let Some(peer) = peer else { return };
         let mut state = peer.state();
-        let (packet, source): (&[u8], IpAddr) = match state.tunn.decapsulate(Some(from.ip()), datagram, buffer) {
-            TunnResult::WriteToTunnelV4(packet, source) => (packet, source.into()),
-            TunnResult::WriteToTunnelV6(packet, source) => (packet, source.into()),
-            TunnResult::WriteToNetwork(answer) => {
-                if answer.first() != Some(&COOKIE_REPLY) {
-                    state.at = from;
+        let (packet, source): (&[u8], IpAddr) =
+            match state.tunn(&self.secret).decapsulate(Some(from.ip()), datagram, buffer) {
+                TunnResult::WriteToTunnelV4(packet, source) => (packet, source.into()),
+                TunnResult::WriteToTunnelV6(packet, source) => (packet, source.into()),
+                TunnResult::WriteToNetwork(answer) => {
+                    if answer.first() != Some(&COOKIE_REPLY) {
+                        state.at = from;
+                    }
+                    self.udp.send(answer, answer.len(), from);
+                    // Send the packets that waited for this handshake.
+                    while let TunnResult::WriteToNetwork(waiting) =
+                        state.tunn(&self.secret).decapsulate(None, &[], buffer)
+                    {
+                        self.udp.send(waiting, waiting.len(), from);
+                    }
+                    return;
                 }
-                self.udp.send(answer, answer.len(), from);
-                // Send the packets that waited for this handshake.
-                while let TunnResult::WriteToNetwork(waiting) = state.tunn.decapsulate(None, &[], buffer) {
-                    self.udp.send(waiting, waiting.len(), from);
+                TunnResult::Done => {
+                    if datagram.first() != Some(&COOKIE_REPLY) {
+                        state.at = from;
+                    }
+                    return;
                 }
-                return;
-            }
-            TunnResult::Done => {
-                if datagram.first() != Some(&COOKIE_REPLY) {
-                    state.at = from;
-                }
-                return;
-            }
-            TunnResult::Err(_) => return,
-        };
+                TunnResult::Err(_) => return,
+            };
         state.at = from;
         let is_its_own = source == state.ip;
         drop(state);

@@ -8,11 +8,12 @@
 //! - [`observe`] and [`set`] talk to the process over a socket in the host's private directory.
 //!
 //! The process outlives the daemon, and ends when its link is deleted. If the process ends, the kernel deletes its link.
-//! So a link that exists works, and the private key exists only in the memory of this process.
+//! So a link that exists works. The process gets its private key on its standard input.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod carry;
+mod key;
 mod peers;
 mod process;
 mod start;
@@ -20,14 +21,16 @@ mod tun;
 mod udp;
 mod wire;
 
+pub use key::PrivateKey;
 pub use process::main;
 pub use start::start;
-pub use wire::{LinkState, observe, set};
+pub use tun::is_available;
+pub use wire::{LinkState, observe, program_id, set};
 
 /// The internal command that runs this crate's process.
 pub const VERB: &str = "tunnel";
 
-/// Seconds between the packets that keep an idle session valid.
+/// Seconds between the keepalives of a peer that is not quiet.
 pub const KEEPALIVE_SECONDS: u16 = 25;
 
 /// How long a session stays valid after a handshake (`REJECT_AFTER_TIME` of the protocol).

@@ -16,18 +16,30 @@ use std::{
 use crate::{KEEPALIVE_SECONDS, SESSION_SECONDS};
 
 pub(crate) struct Peer {
-    key: PublicKey,
-    /// The upper 24 bits of the index by which this peer names its sessions with us.
-    index: u32,
     state: Mutex<State>,
 }
 
 pub(crate) struct State {
-    pub(crate) tunn: Tunn,
+    key: PublicKey,
+    /// The upper 24 bits of the index by which this peer names its sessions with us.
+    index: u32,
+    /// `None` until the first packet. It takes two multiplications on the curve to make, and its timers need ticks.
+    tunn: Option<Box<Tunn>>,
     pub(crate) ip: IpAddr,
     pub(crate) at: SocketAddr,
-    /// Whether no handshake was attempted yet.
-    pub(crate) is_new: bool,
+    pub(crate) is_quiet: bool,
+}
+
+impl State {
+    pub(crate) fn is_unused(&self) -> bool {
+        self.tunn.is_none()
+    }
+
+    pub(crate) fn tunn(&mut self, secret: &StaticSecret) -> &mut Tunn {
+        let (key, keepalive) = (x25519::PublicKey::from(self.key.0), (!self.is_quiet).then_some(KEEPALIVE_SECONDS));
+        let index = self.index;
+        self.tunn.get_or_insert_with(|| Box::new(Tunn::new(secret.clone(), key, None, keepalive, index, None)))
+    }
 }
 
 impl Peer {
@@ -57,13 +69,18 @@ impl Peers {
         self.by_index.get(&(index >> 8)).cloned()
     }
 
-    pub(crate) fn all(&self) -> Vec<Arc<Peer>> {
-        self.by_key.values().cloned().collect()
+    /// The peers that may have a packet due.
+    pub(crate) fn awake(&self) -> Vec<Arc<Peer>> {
+        let is_awake = |peer: &&Arc<Peer>| {
+            let state = peer.state();
+            !state.is_quiet || !state.is_unused()
+        };
+        self.by_key.values().filter(is_awake).cloned().collect()
     }
 
     pub(crate) fn remove(&mut self, key: PublicKey) {
         if let Some(peer) = self.by_key.remove(&key) {
-            self.by_index.remove(&peer.index);
+            self.by_index.remove(&peer.state().index);
             self.forget_ip(&peer);
         }
     }
@@ -75,30 +92,31 @@ impl Peers {
         }
     }
 
-    /// Adds a peer, or changes the addresses of an existing one. Its sessions stay.
-    pub(crate) fn set(&mut self, new: &shoal_plan::Peer, secret: &StaticSecret) {
+    /// Adds a peer, or changes an existing one. Its sessions stay, unless its keepalives begin or end.
+    pub(crate) fn set(&mut self, new: &shoal_plan::Peer) {
         let peer = match self.by_key.get(&new.key).cloned() {
             Some(peer) => {
                 self.forget_ip(&peer);
                 let mut state = peer.state();
-                (state.ip, state.at) = (new.ip, new.at);
+                if state.is_quiet != new.is_quiet {
+                    state.tunn = None;
+                }
+                (state.ip, state.at, state.is_quiet) = (new.ip, new.at, new.is_quiet);
                 drop(state);
                 peer
             }
-            None => self.add(new, secret),
+            None => self.add(new),
         };
         self.by_ip.insert(new.ip, peer);
     }
 
-    fn add(&mut self, new: &shoal_plan::Peer, secret: &StaticSecret) -> Arc<Peer> {
+    fn add(&mut self, new: &shoal_plan::Peer) -> Arc<Peer> {
         let mut index = rand::random::<u32>() >> 8;
         while self.by_index.contains_key(&index) {
             index = rand::random::<u32>() >> 8;
         }
-        let key = x25519::PublicKey::from(new.key.0);
-        let tunn = Tunn::new(secret.clone(), key, None, Some(KEEPALIVE_SECONDS), index, None);
-        let state = Mutex::new(State { tunn, ip: new.ip, at: new.at, is_new: true });
-        let peer = Arc::new(Peer { key: new.key, index, state });
+        let shoal_plan::Peer { key, ip, at, is_quiet } = *new;
+        let peer = Arc::new(Peer { state: Mutex::new(State { key, index, tunn: None, ip, at, is_quiet }) });
         self.by_key.insert(new.key, peer.clone());
         self.by_index.insert(index, peer.clone());
         peer
@@ -109,10 +127,10 @@ impl Peers {
         let (mut peers, mut answering) = (Vec::new(), BTreeSet::new());
         for peer in self.by_key.values() {
             let state = peer.state();
-            peers.push(shoal_plan::Peer { key: peer.key, ip: state.ip, at: state.at });
+            peers.push(shoal_plan::Peer { key: state.key, ip: state.ip, at: state.at, is_quiet: state.is_quiet });
             let is_valid = |since: Duration| since.as_secs() < SESSION_SECONDS;
-            if state.tunn.time_since_last_handshake().is_some_and(is_valid) {
-                answering.insert(peer.key);
+            if state.tunn.as_ref().and_then(|tunn| tunn.time_since_last_handshake()).is_some_and(is_valid) {
+                answering.insert(state.key);
             }
         }
         (peers, answering)

@@ -4,7 +4,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::{
     ffi::OsString,
     fs,
-    io::{self, Write},
+    io::{self, Read as _, Write},
     net::Shutdown,
     os::{
         fd::AsFd,
@@ -21,6 +21,7 @@ use std::{
 };
 
 use crate::{
+    PrivateKey,
     carry::Tunnel,
     start::READY,
     tun,
@@ -69,12 +70,13 @@ impl Process {
         // from a shell.
         let _ = nix::unistd::setsid();
         let explain = |what: String| move |error: io::Error| io::Error::other(format!("cannot {what}: {error}"));
+        let mut key = PrivateKey([0; 32]);
+        io::stdin().read_exact(&mut key.0).map_err(explain("read the private key".to_owned()))?;
         let udp = Udp::bind(port).map_err(explain(format!("listen at UDP port {port}")))?;
         let socket = PathBuf::from(socket);
         let listener = listen(&socket).map_err(explain(format!("listen at {}", socket.display())))?;
         let tun = tun::create(&link).map_err(explain("create a TUN link".to_owned()))?;
-        let tunnel = Tunnel::new(tun, udp, port, mtu).map_err(explain("generate a WireGuard key".to_owned()))?;
-        Ok(Self { tunnel: Arc::new(tunnel), listener, socket })
+        Ok(Self { tunnel: Arc::new(Tunnel::new(&key, tun, udp, port, mtu)), listener, socket })
     }
 
     fn run(self) {

@@ -24,6 +24,11 @@ struct Request {
     rest: [u8; 22],
 }
 
+/// Whether this process may create TUN links.
+pub fn is_available() -> bool {
+    OpenOptions::new().read(true).write(true).open(DEVICE).is_ok()
+}
+
 /// Creates a link in the network namespace of the calling thread. It exists until the file is closed. Reads do not
 /// block.
 ///

@@ -8,14 +8,14 @@ use std::{
     collections::BTreeSet,
     io::{self, Read, Write},
     net::Shutdown,
-    os::unix::net::UnixStream,
+    os::unix::{fs::MetadataExt as _, net::UnixStream},
     path::Path,
     time::Duration,
 };
 
 /// How long the process may take to answer, and the daemon to ask.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
-/// The most new peers in one request. Each costs the process about 0.2 ms, and no packet passes in the meantime.
+/// The most new peers in one request. No packet passes while the process adds them.
 const AT_ONCE: usize = 200;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,6 +37,14 @@ pub struct LinkState {
     pub peers: Vec<Peer>,
     /// The peers with a valid session.
     pub answering: BTreeSet<PublicKey>,
+    /// The [`program_id`] of the process. `None` for a link of the kernel, and for a process of release 0.4.
+    #[serde(default)]
+    pub program: Option<(u64, i64)>,
+}
+
+/// Tells a program's file from those that replace it: its inode, and when it was modified.
+pub fn program_id(program: &Path) -> Option<(u64, i64)> {
+    std::fs::metadata(program).ok().map(|file| (file.ino(), file.mtime()))
 }
 
 /// Reads the state of the link whose process listens at this socket. Blocks.

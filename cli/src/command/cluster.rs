@@ -11,7 +11,7 @@ use shoal_proto::{convert::enumerated, pb};
 use std::io::{IsTerminal as _, stdin};
 use tonic::Code;
 
-use super::{certificates, show};
+use super::{certificates, show, transport};
 use crate::{
     connection::Connection,
     failure::{Exit, Failure},
@@ -28,8 +28,7 @@ pub(super) async fn init(client: &Client, a: &Init) -> Result<(), Failure> {
         default_addr_pool_mask_length: a.pools.default_addr_pool_mask_length,
         data_path_port: a.data_path_port,
         availability: a.availability.to_string(),
-        encrypted: a.encrypted,
-        key_life_ms: u64::try_from(a.key_life.as_millis()).unwrap_or(u64::MAX),
+        encrypted: Some(a.encrypted),
     };
     let r = client.local().init(request).await?.into_inner();
     out::line(format!("Cluster initialized: this host ({}) is now a manager.", NodeId(r.node)))?;
@@ -143,6 +142,7 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
     }
     let request = pb::UpdateClusterRequest {
         names,
+        encrypted: a.encrypted,
         autolock: None,
         task_history_limit: a.task_history_limit,
         proxy,
@@ -151,6 +151,9 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
     };
     if request == pb::UpdateClusterRequest::default() && a.autolock.is_none() {
         return Err(Failure::usage("nothing to change: see 'shoal cluster update --help'"));
+    }
+    if a.encrypted.is_some() {
+        transport::require_level(client, "the transport changes only").await?;
     }
     let reply = client.control().update_cluster(request).await?.into_inner();
     certificates::show_answer(reply.ca);
@@ -169,7 +172,8 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
             out::line("Managers need no key any more.")
         }
         None => Ok(()),
-    }
+    }?;
+    if a.encrypted.is_some() { transport::await_switch(client).await } else { Ok(()) }
 }
 
 fn read_url(given: &str) -> Result<String, Failure> {
@@ -291,8 +295,13 @@ fn words(info: &shoal_docker::cluster::Info, has_quorum: bool) -> Result<(), Fai
         lines.push(("Address pools", format!("{} cut into /{}", c.address_pools.join(" "), c.subnet_prefix_len)));
         lines.push(("IPv6 prefix", c.ula_prefix.clone()));
         lines.push(("VXLAN port", c.data_path_port.to_string()));
-        let encrypted = if c.encrypted { "encrypted by default" } else { "encrypted with --opt encrypted" };
-        lines.push(("Overlays", encrypted.to_owned()));
+        let overlays = match (c.level >= Some(shoal_common::Level::V0_5.0), c.encryption_awaits.as_str()) {
+            (false, _) => "encrypted only with --opt encrypted, until all hosts are upgraded".to_owned(),
+            (true, "") if c.encrypted => "encrypted (VXLAN inside WireGuard)".to_owned(),
+            (true, "") => "not encrypted (plain VXLAN)".to_owned(),
+            (true, awaited) => format!("not encrypted yet: {awaited}"),
+        };
+        lines.push(("Overlays", overlays));
         lines.push(("Managers locked", if c.autolock { "after each start" } else { "no" }.to_owned()));
         if !c.names.is_empty() {
             lines.push(("Names also as", c.names.clone()));
@@ -306,9 +315,6 @@ fn words(info: &shoal_docker::cluster::Info, has_quorum: bool) -> Result<(), Fai
         lines.extend(of_routes.into_iter().filter(|(_, value)| !value.is_empty()));
         let urls = [("Notifications", c.has_notify_url), ("Heartbeat URL", c.has_heartbeat_url)];
         lines.extend(urls.into_iter().filter(|(_, is_set)| *is_set).map(|(what, _)| (what, "on".to_owned())));
-        if !c.keys_since.is_empty() {
-            lines.push(("Tunnel keys since", c.keys_since.clone()));
-        }
         lines.push(("CA digest", c.ca_sha256.clone()));
     }
     lines.into_iter().try_for_each(|(what, value)| out::line(format!("{what}: {value}").trim_end()))

@@ -106,7 +106,11 @@ pub(super) async fn inspected(client: &Client, name: &str, on: &On) -> Result<Ve
 
 async fn change(client: &Client, u: &Update) -> Result<(), Failure> {
     let (labels_add, labels_remove) = (shoal_flags::map(&u.label_add), u.label_rm.clone());
-    let change = Some(pb::NetworkChange { labels_add, labels_remove, attachable: u.attachable, mtu: u.mtu });
+    let Update { attachable, mtu, encrypted, .. } = *u;
+    if encrypted.is_some() {
+        super::transport::require_level(client, "the option encrypted of a network changes only").await?;
+    }
+    let change = Some(pb::NetworkChange { labels_add, labels_remove, attachable, mtu, encrypted });
     let change = change.filter(|it| *it != pb::NetworkChange::default());
     let requests = [
         change.map(|it| pb::UpdateNetworkRequest { change: Some(it), ..update(&u.network) }),

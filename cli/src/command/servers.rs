@@ -2,7 +2,7 @@
 
 use shoal_client::{
     context::store::Store,
-    servers::{self, Pools, Server},
+    servers::{self, Server, Settings},
 };
 use shoal_flags::args::{
     cluster::{Create, Servers},
@@ -22,10 +22,10 @@ pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<ExitCode, 
     let (store, proxy) = (Store::of_user(), a.acme.change(&[], &[])?);
     // This refuses a name that no context can have.
     store.directory(&a.name)?;
-    let pools = Pools::new(&a.pools.default_addr_pool, a.pools.default_addr_pool_mask_length);
-    let pools = pools.map_err(|why| Failure::usage(why.to_string()))?;
+    let settings = Settings::new(&a.pools.default_addr_pool, a.pools.default_addr_pool_mask_length, a.encrypted);
+    let settings = settings.map_err(|why| Failure::usage(why.to_string()))?;
     let (all, subnet) = (examine(&a.servers).await?, a.servers.subnet);
-    let (client, answer) = servers::create(&store, &a.name, all, subnet, &pools, proxy, ATTENDED).await?;
+    let (client, answer) = servers::create(&store, &a.name, all, subnet, &settings, proxy, ATTENDED).await?;
     store.set_current(&a.name)?;
     certificates::show_answer(answer);
     if daemon.choice().ok() != Some(Choice::Context(a.name.clone())) {

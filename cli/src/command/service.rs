@@ -20,7 +20,7 @@ use shoal_flags::{
 use shoal_proto::pb;
 use std::{cell::Cell, collections::BTreeSet};
 
-use super::{clear_ports, each, inspect_each, logs, pinned, report_all, show, tasks};
+use super::{each, inspect_each, logs, pinned, report_all, show, tasks};
 use crate::{
     connection::Connection,
     failure::Failure,
@@ -86,14 +86,10 @@ async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
     if let Some(container) = spec.container.as_ref().filter(|_| !c.settings.no_resolve_image) {
         pinned(client, &container.image).await.map_err(or_without_digest)?.put_into(&mut spec);
     }
-    let publishes = !spec.publish.is_empty();
     let request =
         pb::CreateServiceRequest { spec: Some(spec), request_id: request_id(), revision: shoal_proto::SPEC_REVISION };
     let r = client.control().create_service(request).await?.into_inner();
     out::warnings(&r.warnings);
-    if publishes {
-        clear_ports::warn(client, vec![name.clone()]).await;
-    }
     out::line(ServiceId(r.id).to_string())?;
     let waited = wait_for(client, &name, r.id, r.version, &c.wait).await;
     note_paths(client, vec![name]).await;
@@ -212,9 +208,6 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     let intent = pb::UpdateServiceRequest { unmounted: u.mount_rm.clone(), ..Default::default() };
     let (name, r) = services::change_as::<Failure>(client, &u.service, &intent, alter).await?;
     out::warnings(&r.warnings);
-    if !(u.publish_add.is_empty() && u.network_add.is_empty()) {
-        clear_ports::warn(client, vec![name.clone()]).await;
-    }
     out::line(&u.service)?;
     wait_for(client, &name, r.id, r.version, &u.wait).await
 }

@@ -20,7 +20,7 @@ use std::{
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 
-use super::show;
+use super::{show, transport};
 use crate::{
     connection::ATTENDED,
     failure::{Exit, Failure},
@@ -45,8 +45,13 @@ struct Report<'a> {
 }
 
 pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
+    if let Some(is_encrypted) = a.encrypted {
+        transport::choose_for_upgrade(client, is_encrypted).await?;
+    }
     if !a.package.is_empty() {
         return install(client, a).await;
+    } else if a.encrypted.is_some() {
+        return transport::await_switch(client).await;
     } else if !a.check {
         return Err(Failure::usage(
             "give --package with a release's directory to upgrade all hosts over ssh, or --check to see which one is next",
@@ -91,7 +96,9 @@ async fn ask_notices(client: &Client) -> Result<Vec<Notice>, Failure> {
     let services = shoal_client::services::list(client, &[]).await?;
     let request = pb::ListMountsRequest { services: notices::unnamed::concerned(&services) };
     let mounts = client.control().list_mounts(request).await?.into_inner().mounts;
-    Ok(notices::of_cluster(&Answers { services, mounts }))
+    let level = Level(client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().level());
+    let nodes = if level < Level::V0_5 { shoal_client::nodes::list(client, &[]).await? } else { Vec::new() };
+    Ok(notices::of_cluster(&Answers { services, mounts, nodes }))
 }
 
 fn print_notices(notices: &[Notice]) -> Result<(), Failure> {
@@ -125,7 +132,7 @@ async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
     }
     out::line(format!("{} hosts run this package. The feature level is {}.", all.len(), level?))?;
     if down.is_empty() {
-        return Ok(());
+        return transport::await_switch(client).await;
     }
     let names = Vec::from_iter(down.iter().map(hostname)).join(", ");
     let why = format!("these hosts are down, and were left out: {names}; run this command again when they are back");

@@ -24,7 +24,7 @@ pub struct IngressAssignment {
     /// answered through another host.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub own: BTreeSet<IpAddr>,
-    /// Whether the routing mesh has to encrypt the service's connections.
+    /// Whether the service's connections take the half of the routing mesh that has the links of a [`crate::tunnel::Turn`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub encrypted: bool,
     /// The former versions of the service whose ports differ from `ports`.

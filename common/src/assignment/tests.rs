@@ -27,6 +27,7 @@ fn node() -> NodeAssignment {
         role: Role::Worker,
         data_path_port: 4789,
         managers: BTreeMap::new(),
+        tunnel: Default::default(),
         key_turn: None,
         trust: Default::default(),
         reports_mounts: false,

@@ -5,9 +5,9 @@
 
 mod address;
 mod packages;
-mod pools;
 pub mod probe;
 mod server;
+mod settings;
 mod trial;
 
 use futures::{StreamExt as _, stream};
@@ -36,9 +36,8 @@ use crate::{
     state::NodeExt as _,
 };
 
-pub use address::is_public;
-pub use pools::Pools;
 pub use server::Server;
+pub use settings::Settings;
 
 /// How many servers install their package at a time.
 const AT_ONCE: usize = 8;
@@ -129,12 +128,12 @@ pub async fn create(
     name: &Name,
     mut servers: Vec<Server>,
     subnet: Option<IpNet>,
-    pools: &Pools,
+    settings: &Settings,
     proxy: Option<pb::ProxyChange>,
     attendance: Attendance,
 ) -> Result<(Client, Option<pb::CaAnswer>), Error> {
     let stored = store.check_free(name).is_err().then(|| store.get(name)).transpose()?;
-    let nodes = match resumed(&servers, name, stored.as_ref(), pools).await {
+    let nodes = match resumed(&servers, name, stored.as_ref(), settings).await {
         Ok(nodes) => nodes,
         Err(problem) => refuse(&servers, vec![problem]).await.map(|()| Vec::new())?,
     };
@@ -151,7 +150,7 @@ pub async fn create(
         joining_addresses(&client, &servers, subnet, advice, attendance).await?
     } else {
         let addresses = trial::of_new_cluster(&Vec::from_iter(&servers), subnet, attendance).await?;
-        let request = pb::InitRequest { advertise_addr: text(addresses[0]), ..pools.request() };
+        let request = pb::InitRequest { advertise_addr: text(addresses[0]), ..settings.request() };
         let reply = client
             .local()
             .init(request)
@@ -186,7 +185,7 @@ async fn resumed(
     servers: &[Server],
     name: &Name,
     stored: Option<&Context>,
-    pools: &Pools,
+    settings: &Settings,
 ) -> Result<Vec<pb::Node>, Error> {
     let first = &servers[0];
     let in_another =
@@ -210,7 +209,7 @@ async fn resumed(
     if !is_new && stored.is_none_or(|context| context.cluster != cluster.id) {
         return Err(in_another());
     }
-    pools.conflict(&cluster).map_or(Ok(nodes), |why| Err(first.refused(why)))
+    settings.conflict(&cluster).map_or(Ok(nodes), |why| Err(first.refused(why)))
 }
 
 /// Joins the servers to the client's cluster. With a `subnet`, they advertise their addresses in it.

@@ -110,8 +110,6 @@ pub struct ClusterInfo {
     #[serde(rename = "CADigest")]
     pub ca_digest: String,
     pub encrypted: bool,
-    pub key_life_seconds: u64,
-    pub keys_since: String,
     pub names: String,
     pub acme_directory: String,
     pub proxy_constraints: Vec<String>,
@@ -176,8 +174,6 @@ impl Cluster {
             ula_prefix: self.ula_prefix.clone(),
             ca_digest: self.ca_sha256.clone(),
             encrypted: self.encrypted,
-            key_life_seconds: self.key_life_ms / 1000,
-            keys_since: self.keys_since.clone(),
             names: self.names.clone(),
             acme_directory: self.acme_directory.clone(),
             proxy_constraints: self.proxy_constraints.clone(),
@@ -235,11 +231,10 @@ pub struct Cluster {
     pub ula_prefix: String,
     pub data_path_port: u32,
     pub ca_sha256: String,
-    /// Whether overlay networks are encrypted by default.
+    /// Whether all overlays and the routing mesh are encrypted.
     pub encrypted: bool,
-    pub key_life_ms: u64,
-    /// Empty if no overlay was ever encrypted.
-    pub keys_since: String,
+    /// Why the cluster is neither encrypted nor plain. Empty if it is, and below level 9.
+    pub encryption_awaits: String,
     /// The additional naming schemes that the resolvers answer.
     pub names: String,
     /// Whether managers need an unlock key after each start.
@@ -281,8 +276,7 @@ impl From<pb::GetClusterReply> for Cluster {
             has_heartbeat_url: c.has_heartbeat_url,
             task_history_limit: c.task_history_limit,
             encrypted: c.encrypted,
-            key_life_ms: c.key_life_ms,
-            keys_since: if c.keys_since_ms == 0 { String::new() } else { time(c.keys_since_ms) },
+            encryption_awaits: c.encryption_awaits,
         }
     }
 }

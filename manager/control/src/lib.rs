@@ -22,7 +22,6 @@ mod draft;
 pub mod drain;
 pub mod floating;
 mod history;
-pub mod keys;
 #[cfg(test)]
 #[path = "../tests/decide/lab.rs"]
 mod lab;
@@ -52,7 +51,6 @@ pub use consequences::{
     networks::{of_network as network_warnings, of_silent_hosts as silent_hosts_warning},
 };
 pub use draft::{BATCH_CHANGES, ENTRY_CHANGES, Reason};
-pub use keys::Keys;
 pub use leases::Leases;
 pub use liveness::Liveness;
 pub use orchestrator::{

@@ -64,6 +64,7 @@ pub fn findings_and_notes(it: &ClusterSnapshot, rights: Rights<'_>) -> (Vec<pb::
     found.outage();
     it.state.nodes.values().for_each(|node| found.host(node));
     found.all.extend(crate::members::findings(it));
+    found.all.extend(paths::of_transport(&it.state));
     found.networks();
     found.addresses();
     it.state.services.values().filter(|service| rights.sees(*service)).for_each(|service| found.service(service));
@@ -289,9 +290,13 @@ impl Findings<'_> {
         if is_of_a_path(condition) && report.is_some() && !peers.iter().any(|peer| self.it.is_up(*peer)) {
             return;
         }
+        let remedy = paths::between_routers(state, node, &peers);
         let message =
             with_hostnames(state, condition.message(), peers.into_iter().chain(self.it.voters.iter().copied()));
         self.all.push(pb::Finding::new(condition.code(), &state.hostname(node), "", message));
+        if let Some(remedy) = remedy {
+            self.amend(|it| it.remedy = remedy);
+        }
     }
 
     fn figures(&mut self, node: &Node, report: &pb::Checkup) {

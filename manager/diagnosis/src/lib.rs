@@ -5,7 +5,7 @@
 //! - [`trace`] predicts the path of a packet, and names the hop at which it was lost.
 //! - [`floating`], [`routes`], [`snapshots`], [`policy`] and [`names`] explain the state of floating addresses, routes,
 //!   snapshots of volumes, network policies and DNS names.
-//! - [`exposure`] warns of specs whose traffic passes by an encryption or a guard.
+//! - [`exposure`] warns of specs whose traffic passes by a guard.
 //! - [`notify`] decides which findings a webhook gets, and in which words.
 //!
 //! The inputs from hosts and the results are protobuf messages, because nothing stores them and no decision reads them. A

@@ -191,7 +191,7 @@ fn network(
         name: network.name().to_string(),
         driver: network.spec.driver.to_string(),
         subnets: network.subnets().map(|subnet| subnet.net.to_string()).collect(),
-        encrypted: network.spec.is_encrypted(),
+        encrypted: state.encrypts(network),
         internal: network.spec.internal,
         used_addresses: network.pools.first().map_or(0, |pool| pool.used()),
         free_addresses: free.min(MAX_ADDRESSES),

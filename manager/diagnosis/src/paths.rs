@@ -19,6 +19,30 @@ pub(crate) fn faulty<'a>(it: &'a ClusterSnapshot, node: NodeId, code: &str) -> B
     paths.into_iter().map(|path| (NodeId(path.peer), path)).collect()
 }
 
+/// A cluster that waits for its transport, and the hosts of an encrypted one that have no tunnel.
+pub(crate) fn of_transport(state: &State) -> Vec<pb::Finding> {
+    let awaits = state.transport_awaits().map(|why| pb::Finding::new(Code::NotEncrypted.as_str(), "", "", why));
+    let lacking =
+        state.nodes.values().filter(|it| state.is_encrypted() && !it.is_gone() && it.description.tunnel.is_none());
+    let why = || "it has neither the kernel's WireGuard nor /dev/net/tun".to_owned();
+    let lacking =
+        lacking.map(|node| pb::Finding::new(Code::TunnelMissing.as_str(), &state.hostname(node.id), "", why()));
+    awaits.into_iter().chain(lacking).collect()
+}
+
+/// The remedy for the broken paths of a host, if it and all their other ends are behind NAT. No firewall is the cause then.
+pub(crate) fn between_routers(state: &State, node: NodeId, peers: &BTreeSet<NodeId>) -> Option<String> {
+    let is_hidden = |node: &NodeId| state.nodes.get(node).is_some_and(|it| it.description.is_behind_nat());
+    (!peers.is_empty() && is_hidden(&node) && peers.iter().all(is_hidden)).then(|| {
+        format!(
+            "{} and {} are behind NAT, so neither reaches the other: keep tasks that talk off such a pair, or have one router \
+             forward the data path port and set that host's advertise-addr to the router's address",
+            state.hostname(node),
+            Vec::from_iter(peers.iter().map(|peer| state.hostname(*peer))).join(", ")
+        )
+    })
+}
+
 pub(crate) fn lossy(it: &ClusterSnapshot, node: NodeId) -> Option<pb::Finding> {
     let peers = Some(faulty(it, node, Code::PathLossy.as_str())).filter(|peers| !peers.is_empty())?;
     let shown = |(peer, path): (NodeId, &pb::ProbedPath)| {

@@ -176,7 +176,6 @@ fn depends_on_history(call: Call) -> bool {
                 | Call::DispatcherAnnounceRestart
                 | Call::DispatcherLeave
                 | Call::CertificateAuthorityConfirmTrust
-                | Call::NodePeersExchangeKeys
         )
 }
 

@@ -38,9 +38,8 @@ pub(super) async fn get(manager: &Manager) -> Result<pb::GetClusterReply, Refusa
         voters: leadership.voters.iter().map(|n| n.0).collect(),
         ca_sha256: HEXLOWER.encode(&ca_digest(settings)?.0),
         level: Some(state.level.0),
-        encrypted: settings.encryption.by_default,
-        key_life_ms: u64::try_from(settings.encryption.key_life.as_millis()).unwrap_or(u64::MAX),
-        keys_since_ms: cluster.keys.since.0,
+        encrypted: state.is_encrypted(),
+        encryption_awaits: state.transport_awaits().unwrap_or_default(),
         names: cluster.views.to_string(),
         autolock: cluster.unlock_key.is_some(),
         ca_rotation: match cluster.rotation.as_ref().map(|rotation| rotation.issues) {
@@ -67,6 +66,9 @@ pub(super) async fn update(
 ) -> Result<pb::UpdateClusterReply, Refusal> {
     let urls = tested_urls(manager, &asked).await?;
     let mut reply = pb::UpdateClusterReply::default();
+    if let Some(is_on) = asked.encrypted {
+        write(manager, caller, new_request(), Command::SetEncrypted { is_on }).await?;
+    }
     if let Some(change) = asked.proxy {
         let state = manager.consensus.read().await?;
         let settings = change.applied_to(ProxySettings::clone(&state.proxy.settings))?;

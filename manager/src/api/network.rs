@@ -129,13 +129,13 @@ pub(super) async fn update(
 }
 
 fn change_of(network: &Network, asked: pb::NetworkChange) -> Result<NetworkChange, Invalid> {
-    let pb::NetworkChange { labels_add, labels_remove, attachable, mtu } = asked;
+    let pb::NetworkChange { labels_add, labels_remove, attachable, mtu, encrypted } = asked;
     if let Some(value) = labels_add.get("") {
         return Err(Invalid::new("label", format!("={value}"), "a label that has a key"));
     }
     let mtu =
         mtu.map(|bytes| if bytes == 0 { Ok(MtuChoice::Automatic) } else { bytes.try_into().map(MtuChoice::Bytes) });
-    let change = NetworkChange { labels_add, labels_remove, attachable, mtu: mtu.transpose()? };
+    let change = NetworkChange { labels_add, labels_remove, attachable, mtu: mtu.transpose()?, encrypted };
     let size = |labels: &Labels| labels.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
     let bytes = size(&change.applied_to(&network.spec).labels);
     if bytes > LABELS_MAX_BYTES.max(size(&network.spec.labels)) {

@@ -30,8 +30,8 @@ pub(crate) fn check(
         return Err(Invalid::new("advertise-addr", description.vtep, expected));
     }
     // Hosts identify each other by their tunnel keys. A host that reported another host's key would get that host's traffic.
-    let taken = |key: &PublicKey| others.iter().any(|other| other.description.keys.values().any(|has| has == key));
-    if let Some(key) = description.keys.values().find(|key| taken(key)) {
+    let taken = |key: &PublicKey| others.iter().any(|other| keys(&other.description).any(|has| has == *key));
+    if let Some(key) = keys(description).find(taken) {
         return Err(Invalid::because("keys", key, "another host has this key already"));
     }
     for (field, address) in claims(description).collect::<BTreeSet<_>>() {
@@ -55,6 +55,10 @@ pub(crate) fn is_unproven(from: IpAddr, description: &NodeDescription) -> bool {
     // Older versions report no `own` addresses. They also refuse addresses behind NAT, so they need no check.
     let is_elsewhere = !own.is_empty() && !underlay.iter().any(|subnet| subnet.contains(vtep));
     is_elsewhere && from.to_canonical() != *vtep
+}
+
+fn keys(description: &NodeDescription) -> impl Iterator<Item = PublicKey> {
+    description.tunnel.map(|tunnel| tunnel.peer.key).into_iter().chain(description.keys.values().copied())
 }
 
 fn claims(description: &NodeDescription) -> impl Iterator<Item = (&'static str, IpAddr)> {
@@ -82,6 +86,7 @@ mod tests {
         NodeDescription {
             boot_id: None,
             unplugged: Vec::new(),
+            tunnel: None,
             keys: Default::default(),
             generic: Default::default(),
             routes: Vec::new(),
@@ -147,6 +152,9 @@ mod tests {
         apply(&mut state, Command::DescribeNode { node: ids[0], description: first.clone() });
         assert_eq!(check(&state, Some(ids[0]), first.vtep, &first), Ok(()));
         let second = NodeDescription { keys: keys(), ..described("192.0.2.2:2377", "192.0.2.2", &[]) };
+        assert_eq!(check(&state, Some(ids[1]), second.vtep, &second).unwrap_err().field, "keys");
+        let tunnel = Some(shoal_common::tunnel::HostTunnel::with(PublicKey([7; 32])));
+        let second = NodeDescription { tunnel, ..described("192.0.2.2:2377", "192.0.2.2", &[]) };
         assert_eq!(check(&state, Some(ids[1]), second.vtep, &second).unwrap_err().field, "keys");
     }
 

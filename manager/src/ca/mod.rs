@@ -6,6 +6,7 @@
 pub(crate) mod addresses;
 pub(crate) mod rotation;
 pub mod service;
+pub(crate) mod tunnels;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,

@@ -178,6 +178,7 @@ mod tests {
         Box::new(NodeDescription {
             boot_id: None,
             unplugged: Vec::new(),
+            tunnel: None,
             keys: Default::default(),
             generic: Default::default(),
             routes: Vec::new(),

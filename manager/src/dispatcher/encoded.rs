@@ -93,6 +93,7 @@ mod tests {
             serving,
             early: false,
             keeps_name: false,
+            tunnel: None,
             is_host: false,
         })
     }

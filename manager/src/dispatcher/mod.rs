@@ -56,7 +56,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 use crate::{
     Manager, ManagerHandle,
     access::OfLostHistory,
-    ca::addresses,
+    ca::{addresses, tunnels},
     drain,
     others::Others,
     peer,
@@ -449,29 +449,26 @@ async fn describe(
     from: SocketAddr,
     description: NodeDescription,
 ) -> Result<(), Status> {
-    let known = |state: &State| state.nodes.get(&node).map(|n| n.description == description && n.restarts.is_none());
-    let mut same = known(&manager.consensus.state().borrow());
-    if same.is_none() {
+    let mut state = manager.consensus.state().borrow().clone();
+    if !state.nodes.contains_key(&node) {
         // The node may have just joined, and not be applied here yet.
-        same = known(&*manager.consensus.read().await.map_err(refused)?);
+        state = manager.consensus.read().await.map_err(refused)?;
     }
-    match same {
-        Some(true) => Ok(()),
-        Some(false) => {
-            let state = manager.consensus.state().borrow().clone();
-            addresses::check(&state, Some(node), from.ip(), &description).map_err(refused)?;
-            let command = Command::DescribeNode { node, description };
-            propose(manager, command).await?;
-            let state = manager.consensus.state().borrow().clone();
-            for (_, link) in state.overlapped_links().into_iter().filter(|(of, _)| *of == node) {
-                tracing::warn!(
-                    %node,
-                    %link,
-                    "networks may overlap this link of a host: avoiding it would leave less than half of an address pool"
-                );
-            }
-            Ok(())
-        }
-        None => Err(removed(node)),
+    let known = state.nodes.get(&node).ok_or_else(|| removed(node))?;
+    let description = tunnels::of_session(&state, known, from.ip(), description).map_err(refused)?;
+    if known.description == description && known.restarts.is_none() {
+        return Ok(());
     }
+    addresses::check(&state, Some(node), from.ip(), &description).map_err(refused)?;
+    drop(state);
+    propose(manager, Command::DescribeNode { node, description }).await?;
+    let state = manager.consensus.state().borrow().clone();
+    for (_, link) in state.overlapped_links().into_iter().filter(|(of, _)| *of == node) {
+        tracing::warn!(
+            %node,
+            %link,
+            "networks may overlap this link of a host: avoiding it would leave less than half of an address pool"
+        );
+    }
+    Ok(())
 }

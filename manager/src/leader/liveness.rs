@@ -160,6 +160,7 @@ mod tests {
         let node = NodeDescription {
             boot_id: None,
             unplugged: Vec::new(),
+            tunnel: None,
             keys: Default::default(),
             generic: Default::default(),
             routes: Vec::new(),

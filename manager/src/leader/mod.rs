@@ -9,7 +9,6 @@ mod driver;
 mod floating;
 mod forward;
 mod jobs;
-mod keys;
 mod liveness;
 mod membership;
 mod notify;
@@ -20,6 +19,7 @@ mod replaced;
 mod rotation;
 mod snapshots;
 mod split_brain;
+mod transport;
 mod uploads;
 
 use shoal_control::snapshots::upkeep::Lane;
@@ -69,7 +69,7 @@ pub async fn run(
             begin(&duties, "leader: orchestration", orchestrate::run(manager.clone()));
             begin(&duties, "leader: releases", releases::run(manager.clone()));
             begin(&duties, "leader: jobs", jobs::run(manager.clone()));
-            begin(&duties, "leader: keys", keys::run(manager.clone()));
+            begin(&duties, "leader: transport", transport::run(manager.clone()));
             begin(&duties, "leader: floating addresses", floating::run(manager.clone()));
             begin(&duties, "leader: rotation of the CA", rotation::run(manager.clone()));
             begin(&duties, "leader: uploads", uploads::run(manager.clone()));

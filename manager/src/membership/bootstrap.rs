@@ -135,6 +135,7 @@ pub async fn open(
 /// Creates the CA, the log and its first entries in a directory without a log. Files that remain after a failure are
 /// useless.
 pub async fn found(raft_dir: &Path, founding: Founding, heartbeat: Heartbeat) -> Result<Founded, Error> {
+    ca::tunnels::check_new(founding.encryption.by_default, &founding.description).map_err(Rejection::from)?;
     let id = data_encoding::HEXLOWER.encode(&rand::random::<[u8; 12]>());
     let material = ca::generate(&id)?;
     let settings = ClusterSettings {
@@ -297,6 +298,7 @@ pub(crate) mod tests {
         let description = NodeDescription {
             boot_id: None,
             unplugged: Vec::new(),
+            tunnel: None,
             keys: Default::default(),
             generic: Default::default(),
             routes: Vec::new(),

@@ -34,7 +34,7 @@ pub(crate) fn for_templates<'n>(state: &State, node: &'n Node) -> Option<(&'n St
     (state.level >= migration::HAS_GUESTS).then_some((&node.description.hostname, &node.labels))
 }
 
-/// The host's tunnel endpoint, or `None` if it has no keys.
+/// The host's links of turns, or `None` if it has none.
 pub(crate) fn tunnel(node: &Node) -> Option<TunnelAssignment> {
     let NodeDescription { vtep, keys, .. } = &node.description;
     (!keys.is_empty()).then(|| TunnelAssignment { vtep: *vtep, keys: keys.clone() })
@@ -46,7 +46,7 @@ pub fn network_mtu(state: &State, network: &Network) -> Option<Mtu> {
     let of_driver = || match &network.spec.driver {
         Driver::Overlay => {
             let least = state.visible().underlay(network.id).or_else(|| nodes().map(|d| d.underlay_mtu).min())?;
-            nodes().map(|d| least.inside_overlay(d.vtep, network.spec.is_encrypted())).min()
+            nodes().map(|d| least.inside_overlay(d.vtep, state.encrypts(network))).min()
         }
         Driver::Bridge(_) => {
             let node = network.spec.driver.node().and_then(|id| state.nodes.get(&id))?;
@@ -54,12 +54,12 @@ pub fn network_mtu(state: &State, network: &Network) -> Option<Mtu> {
         }
         Driver::Macvlan(_) => nodes().map(|d| d.underlay_mtu.min(Mtu::ETHERNET)).min(),
     };
-    network.spec.mtu.or_else(of_driver)
+    network.spec.mtu.or(network.kept_mtu).or_else(of_driver)
 }
 
 pub(crate) fn network_assignment(state: &State, network: &Network, node: NodeId) -> Option<NetworkAssignment> {
     let kind = match &network.spec.driver {
-        Driver::Overlay => NetworkKind::Overlay { vni: network.vni?, encrypted: network.spec.is_encrypted() },
+        Driver::Overlay => NetworkKind::Overlay { vni: network.vni?, encrypted: state.encrypts(network) },
         Driver::Bridge(bridge) => NetworkKind::Bridge(bridge.clone()),
         Driver::Macvlan(macvlan) => {
             NetworkKind::Macvlan { parent: macvlan.parent_on(node)?.clone(), mode: macvlan.mode }
@@ -71,7 +71,7 @@ pub(crate) fn network_assignment(state: &State, network: &Network, node: NodeId)
         kind,
         subnets: network.subnets().cloned().collect(),
         internal: network.spec.internal,
-        mtu: network.spec.mtu,
+        mtu: network.spec.mtu.or(network.kept_mtu),
         underlay: state.visible().underlay(network.id).filter(|_| is_overlay),
         policy: state.policy_of(network.id),
         ipv6_is_outgoing: network.spec.ipv6_is_outgoing,
@@ -177,6 +177,7 @@ fn host_endpoint(state: &State, network: NetworkId, node: &Node) -> Option<Endpo
         endpoint: state.host_endpoints.get(&(network, node.id))?.clone(),
         node: node.id,
         vtep: node.description.vtep,
+        tunnel: state.tunnel_peer(node),
         service: None,
         task_name: node.id.to_string(),
         aliases: Vec::new(),
@@ -198,6 +199,7 @@ fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
         endpoint: endpoint.clone(),
         node: on.id,
         vtep: on.description.vtep,
+        tunnel: state.tunnel_peer(on),
         service: None,
         task_name: format!("guest-{}", guest.id.0),
         aliases: spec.attachment.aliases.iter().map(Name::to_string).chain([id]).collect(),
@@ -217,6 +219,7 @@ fn task_endpoint(state: &State, network: NetworkId, task: &Task) -> Option<Endpo
         endpoint: endpoint.clone(),
         node: on.id,
         vtep: on.description.vtep,
+        tunnel: state.tunnel_peer(on),
         service: Some(task.service),
         task_name: task.name(),
         aliases: task
@@ -246,6 +249,7 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
         endpoint: endpoint.clone(),
         node: on.id,
         vtep: on.description.vtep,
+        tunnel: state.tunnel_peer(on),
         service: None,
         task_name: container.spec.name.to_string(),
         aliases: aliases.collect(),
@@ -312,7 +316,7 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
         let Some(node) = state.nodes.get(&node) else { continue };
         let host = row.hosts.entry(node.id).or_insert_with(|| {
             row.own.extend(own_addresses(node));
-            ingress_host(node)
+            ingress_host(state, node)
         });
         host.tasks += u32::from(serves);
         if let Some(former) = row.former.get_mut(&task.spec_version).filter(|_| serves) {
@@ -361,7 +365,7 @@ pub(crate) fn proxy(state: &State) -> Option<ProxyAssignment> {
 
 fn encrypts_mesh(state: &State, networks: impl Iterator<Item = NetworkId>) -> bool {
     let mut networks = networks.filter_map(|id| state.networks.get(&id));
-    state.level >= migration::ROUTING_MESH && networks.any(|network| network.spec.is_encrypted())
+    state.level >= migration::ROUTING_MESH && networks.any(|network| state.has_turns(network))
 }
 
 /// The addresses that the kernel of a host in the routing mesh treats as local.
@@ -369,18 +373,19 @@ pub(crate) fn own_addresses(node: &Node) -> &[IpAddr] {
     if node.index.is_some() { &node.description.own } else { &[] }
 }
 
-pub(crate) fn mesh_peer(node: &Node) -> Option<MeshPeer> {
-    node.index.filter(|_| !node.left).map(|index| MeshPeer { index, vtep: node.description.vtep })
+pub(crate) fn mesh_peer(state: &State, node: &Node) -> Option<MeshPeer> {
+    let index = node.index.filter(|_| !node.left)?;
+    Some(MeshPeer { index, vtep: node.description.vtep, tunnel: state.tunnel_peer(node) })
 }
 
 /// The addresses at which other hosts reach this node.
-pub(crate) fn ingress_host(node: &Node) -> IngressHost {
+pub(crate) fn ingress_host(state: &State, node: &Node) -> IngressHost {
     let addresses = &node.description.addresses;
     IngressHost {
         v4: addresses.iter().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None }),
         v6: addresses.iter().find_map(|ip| if let IpAddr::V6(ip) = ip { Some(*ip) } else { None }),
         tasks: 0,
-        mesh: mesh_peer(node).map(|to| MeshBackend { to, has_v4: false, has_v6: false }),
+        mesh: mesh_peer(state, node).map(|to| MeshBackend { to, has_v4: false, has_v6: false }),
     }
 }
 

@@ -171,8 +171,10 @@ impl State {
             Command::GrantLogin { repositories, stacks, .. } => format!("{repositories} {}", listed(stacks)),
             Command::SetQuota { stacks, .. } => stacks.to_string(),
             Command::RotateJoinToken { role, .. } => role.to_string(),
+            Command::SetEncrypted { is_on } => is_on.to_string(),
             Command::RotateCa { step: CaStep::Force } => "--force".to_owned(),
             Command::RotateCa { .. }
+            | Command::SwitchToTunnels
             | Command::ShowNames { .. }
             | Command::LimitHistory { .. }
             | Command::LockManagers { .. } => String::new(),

@@ -98,6 +98,13 @@ impl State {
 
     fn touched(&self, before: &State, visible: &mut Visible) -> Touched {
         let (mut touched, mut stale) = (Touched::default(), Stale::default());
+        // Nearly every shared row depends on the transport.
+        if before.cluster.is_some() && before.transport() != self.transport() {
+            *visible = Visible::of(self);
+            return Touched { all: true, ..touched };
+        }
+        let has_trials = |state: &State| state.awaits_transport().then(|| state.is_meant_to_be_plain());
+        touched.all |= has_trials(before) != has_trials(self);
         for row in before.tasks.diff(&self.tasks) {
             self.task(before, sides(&row), &mut touched, &mut stale);
         }
@@ -162,9 +169,9 @@ impl State {
             touched
                 .nodes
                 .extend(old.zip(new).filter(|(old, new)| old.machine() != new.machine()).map(|(old, _)| old.id));
-            let peer = |node: &Node| Some((assign::mesh_peer(node)?, node.description.underlay_mtu));
+            let peer = |node: &Node| Some((assign::mesh_peer(self, node)?, node.description.underlay_mtu));
             if old.and_then(peer) != new.and_then(peer) {
-                visible.update_mesh_peer(old, new);
+                visible.update_mesh_peer(self, old, new);
                 stale.mesh_peers.insert(key(&row));
             }
             touched.all |= visible.update_cut_off(self, key(&row));
@@ -344,7 +351,11 @@ impl State {
             let of_guests = guests.map(|guest| (guest.assigned.endpoint.network, guest.id));
             of_tasks.chain(containers.flat_map(|c| c.endpoints.iter().map(|e| (e.network, c.id)))).chain(of_guests)
         };
-        let vtep = |node: Option<&Node>| node.map(|n| n.description.vtep);
+        let in_trials = |node: Option<&Node>| node.map(|n| (n.description.vtep, n.takes_part_in_trials()));
+        touched.all |= self.awaits_transport() && in_trials(old) != in_trials(new);
+        let own = |node: Option<&Node>| node.map(|n| (n.description.vtep, n.description.is_behind_nat()));
+        touched.nodes.extend((self.is_encrypted() && own(old) != own(new)).then_some(id));
+        let vtep = |node: Option<&Node>| node.map(|n| (n.description.vtep, self.tunnel_peer(n)));
         if vtep(old) != vtep(new) {
             let own = self.endpoints_of_host(id).map(|it| (it.network, EndpointAssignment::key_of_host(id)));
             stale.endpoints.extend(on_it().chain(own));
@@ -357,7 +368,7 @@ impl State {
         if old.map(tunnel) != new.map(tunnel) {
             stale.tunnels.insert(id);
         }
-        let reached = |node| (ingress_host(node), assign::own_addresses(node));
+        let reached = |node| (ingress_host(self, node), assign::own_addresses(node));
         if old.map(reached) != new.map(reached) {
             stale.ingress.extend(tasks().map(|task| task.service));
         }
@@ -398,7 +409,7 @@ impl State {
 fn shown(network: &Network) -> impl PartialEq {
     let subnets: Vec<&Subnet> = network.subnets().collect();
     let spec = NetworkSpec { labels: Default::default(), attachable: false, ..network.spec.clone() };
-    (spec, network.vni, network.has_barrier, subnets)
+    (spec, network.vni, network.has_barrier, network.kept_mtu, subnets)
 }
 
 /// The old and the new value of a row, as far as they exist.

@@ -136,7 +136,13 @@ pub enum Command {
     LeaveCluster {
         node: NodeId,
     },
-    /// The hosts rotate the keys of their tunnels. Skipped unless `turn` directly follows the current turn.
+    /// Makes the cluster plain at once, or has it wait for [`Command::SwitchToTunnels`].
+    SetEncrypted {
+        is_on: bool,
+    },
+    /// The leader saw that every host is ready for the tunnel.
+    SwitchToTunnels,
+    /// Only a leader of release 0.4 proposes this. Skipped unless `turn` directly follows the current turn.
     TurnKeys {
         turn: Turn,
     },

@@ -67,7 +67,10 @@ impl Command {
                     Level::OLDEST
                 }
             }
-            Self::RestartTask { task: _, grace: _ } => Level::V0_5,
+            Self::RestartTask { task: _, grace: _ } | Self::SetEncrypted { is_on: _ } | Self::SwitchToTunnels => {
+                Level::V0_5
+            }
+            Self::UpdateNetwork { change, network: _ } => change.encrypted.map_or(Level::OLDEST, |_| Level::V0_5),
             Self::FailRelease { name: _, release: _, found_before: _, has_passed: _ } => Level::V0_5,
 
             // A new variant of one of their parts fails a test, until it has its level here.
@@ -130,7 +133,6 @@ impl Command {
             | Self::ReportLan { node: _, report: _ }
             | Self::PublishGuest { guest: _, ports: _ }
             | Self::SetHostAccess { network: _, is_on: _ }
-            | Self::UpdateNetwork { network: _, change: _ }
             | Self::RollBackStack { name: _, to: _ } => Level::OLDEST,
             #[cfg(feature = "next-level")]
             Self::NextLevel { node: _, text: _ } => Level::KNOWN,
@@ -179,6 +181,7 @@ fn of_description(description: &NodeDescription) -> Level {
         level: _,
         addresses: _,
         default_bridge: _,
+        tunnel,
         keys: _,
         generic: _,
         routes: _,
@@ -191,7 +194,7 @@ fn of_description(description: &NodeDescription) -> Level {
         unreached: _,
         unreached_only: _,
     } = description;
-    Level::default()
+    if tunnel.is_some() { Level::V0_5 } else { Level::default() }
 }
 
 fn of_network(spec: &NetworkSpec) -> Level {

@@ -59,6 +59,10 @@ impl<R: Row> Rows<R> {
         self.rows.values().map(Arc::as_ref)
     }
 
+    pub(crate) fn range(&self, ids: impl std::ops::RangeBounds<R::Id>) -> impl DoubleEndedIterator<Item = &R> {
+        self.rows.range(ids).map(|(_, row)| &**row)
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (&R::Id, &R)> {
         self.rows.iter().map(|(id, row)| (id, row.as_ref()))
     }

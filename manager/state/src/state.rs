@@ -30,6 +30,7 @@ mod snapshot;
 mod specs;
 pub(crate) mod takeover;
 mod task;
+mod transport;
 mod upload;
 mod user;
 mod version;

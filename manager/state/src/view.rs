@@ -7,6 +7,7 @@ use shoal_common::{
         Assignment, AssignmentDelta, ContainerAssignment, Endpoints, GuestAssignment, IngressNodes, NodeAssignment,
         TaskAssignment, Tunnels,
     },
+    mesh::MeshConfig,
     service::Sidecar,
 };
 use std::{
@@ -160,7 +161,9 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
     let endpoints = networks().map(|n| (n.id, visible.endpoints(n.id))).collect();
     let (hostname, labels) = for_templates(state, of).unzip();
     let serves_ports = tasks.values().any(|task| state.publishing.contains(&task.service));
-    let mesh = visible.mesh_config(node);
+    let key_turn = visible.key_turn(state);
+    let joins_halves = state.level >= Level::V0_5 && key_turn.is_none() && cluster.keys.turn.0 > 0;
+    let mesh = visible.mesh_config(node).map(|mesh| MeshConfig { joins_halves, ..mesh });
     let rest = Assignment {
         generation: Generation::default(),
         node: Some(NodeAssignment {
@@ -170,7 +173,8 @@ fn project(state: &State, node: NodeId, before: Option<&View>) -> Option<View> {
             managers: visible.managers().clone(),
             #[cfg(feature = "next-level")]
             next_level: of.labels.get("next-level").cloned().unwrap_or_default(),
-            key_turn: visible.key_turn(state),
+            tunnel: state.tunnel_duty(of),
+            key_turn,
             trust: cluster.trust.clone(),
             reports_mounts: state.level >= migration::KNOWS_MOUNTS,
             given_up: state.given_up_on(node),
@@ -222,8 +226,8 @@ pub fn view_after(state: &State, node: NodeId, before: &View) -> Option<View> {
     Some(now)
 }
 
-/// The tunnels that a node on these networks needs.
+/// The links of turns that a node on these networks needs.
 fn tunnels<'a>(state: &State, mut on: impl Iterator<Item = &'a Network>) -> Tunnels {
-    let are_needed = on.any(|network| network.spec.is_encrypted()) || state.visible().encrypts_ingress();
+    let are_needed = on.any(|network| state.has_turns(network)) || state.visible().encrypts_ingress();
     if are_needed { state.visible().tunnels().clone() } else { Tunnels::default() }
 }

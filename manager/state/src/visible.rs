@@ -42,7 +42,7 @@ impl Visible {
         }
         for node in state.nodes.values() {
             visible.update_tunnel(state, node.id);
-            visible.update_mesh_peer(None, Some(node));
+            visible.update_mesh_peer(state, None, Some(node));
             visible.update_cut_off(state, node.id);
         }
         for network in state.networks.values() {
@@ -146,7 +146,7 @@ impl Visible {
         true
     }
 
-    /// Whether the routing mesh encrypts any published port. Then every host needs tunnels.
+    /// Whether the routing mesh takes the links of turns for any published port. Then every host needs them.
     pub(crate) fn encrypts_ingress(&self) -> bool {
         self.ingress.values().any(|row| row.encrypted)
     }
@@ -161,16 +161,17 @@ impl Visible {
     }
 
     pub(crate) fn mesh_config(&self, node: NodeId) -> Option<MeshConfig> {
-        Some(MeshConfig { index: self.ingress_nodes.get(&node)?.index, underlay: self.mesh_underlay()? })
+        let (index, underlay) = (self.ingress_nodes.get(&node)?.index, self.mesh_underlay()?);
+        Some(MeshConfig { index, underlay, joins_halves: false })
     }
 
     /// Updates a host's row in the routing mesh.
-    pub(crate) fn update_mesh_peer(&mut self, old: Option<&Node>, new: Option<&Node>) {
+    pub(crate) fn update_mesh_peer(&mut self, state: &State, old: Option<&Node>, new: Option<&Node>) {
         if let Some(old) = old {
             self.ingress_nodes.remove(&old.id);
             self.mesh_underlays.remove(&(old.description.underlay_mtu, old.id));
         }
-        if let Some((new, peer)) = new.and_then(|new| Some((new, assign::mesh_peer(new)?))) {
+        if let Some((new, peer)) = new.and_then(|new| Some((new, assign::mesh_peer(state, new)?))) {
             self.ingress_nodes.insert(new.id, peer);
             self.mesh_underlays.insert((new.description.underlay_mtu, new.id));
         }
@@ -205,13 +206,13 @@ impl Visible {
         &self.encrypted
     }
 
-    /// The key rotation whose keys every host has. `None` if no network is encrypted.
+    /// The turn whose links every host has. `None` if no network has such links.
     pub(crate) fn key_turn(&self, state: &State) -> Option<Turn> {
         state.cluster.as_ref().map(|cluster| cluster.keys.turn).filter(|_| !self.encrypted.is_empty())
     }
 
     pub(crate) fn update_network(&mut self, state: &State, network: NetworkId) {
-        match state.networks.get(&network).is_some_and(|network| network.spec.is_encrypted()) {
+        match state.networks.get(&network).is_some_and(|network| state.has_turns(network)) {
             true => drop(self.encrypted.insert(network)),
             false => drop(self.encrypted.remove(&network)),
         }

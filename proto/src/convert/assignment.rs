@@ -36,7 +36,7 @@ use super::{
     reach::{allowed, duties, mesh_config, mesh_peer, mesh_peer_entry, texts, with_duty},
     run::{exposed, published, recorded},
     tasks::{task_entries, tasks},
-    tunnel::{tunnel, tunnel_entry},
+    tunnel::{duty, duty_message, tunnel, tunnel_entry},
     volume::{claimed, claimed_entries},
 };
 
@@ -53,6 +53,7 @@ impl TryFrom<pb::NodeAssignment> for NodeAssignment {
             managers: managers(&n.managers)?,
             #[cfg(feature = "next-level")]
             next_level: n.next_level,
+            tunnel: duty(n.tunnel)?,
             key_turn: (n.key_turn != 0).then_some(Turn(n.key_turn)),
             views: parsed("views", &n.views)?,
             hostname: n.hostname,
@@ -93,6 +94,8 @@ impl From<NodeAssignment> for pb::NodeAssignment {
             managers: n.managers.into_iter().map(|(k, addr)| (k.0, addr.to_string())).collect(),
             #[cfg(feature = "next-level")]
             next_level: n.next_level,
+            tunnel: duty_message(n.tunnel),
+            joins_halves: n.mesh.is_some_and(|own| own.joins_halves),
             key_turn: n.key_turn.map_or(0, |turn| turn.0),
             views: n.views.to_string(),
             hostname: n.hostname,

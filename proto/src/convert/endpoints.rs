@@ -64,6 +64,7 @@ fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(WorkloadId
         },
         node: id("node", e.node, NodeId)?,
         vtep: vtep(&e.vtep)?,
+        tunnel: e.tunnel.map(TryInto::try_into).transpose()?,
         service: (e.service != 0).then_some(ServiceId(e.service)),
         task_name: not_empty("task_name", e.task_name, "a task's name such as web.1")?,
         aliases: e.aliases,
@@ -82,6 +83,7 @@ fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::Endpo
         endpoint,
         node,
         vtep,
+        tunnel,
         service,
         task_name,
         aliases,
@@ -101,6 +103,7 @@ fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::Endpo
         link: endpoint.link.into(),
         node: node.0,
         vtep: vtep_bytes(vtep),
+        tunnel: tunnel.map(Into::into),
         service: service.map_or(0, |s| s.0),
         task_name,
         aliases,
@@ -159,7 +162,10 @@ fn derived(v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>) -> Option<MacAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use shoal_common::assignment::AssignmentDelta;
+    use shoal_common::{
+        assignment::AssignmentDelta,
+        tunnel::{PublicKey, TunnelPeer},
+    };
 
     fn row(network: u64, address: [u8; 4]) -> Arc<EndpointAssignment> {
         Arc::new(EndpointAssignment {
@@ -173,6 +179,7 @@ mod tests {
             },
             node: NodeId(1),
             vtep: [192, 0, 2, 1].into(),
+            tunnel: Some(TunnelPeer { key: PublicKey([7; 32]), is_behind_nat: true }),
             service: Some(ServiceId(9)),
             task_name: "web.1".to_owned(),
             aliases: vec![],

@@ -55,5 +55,4 @@ pub use run::{attachment, run_spec};
 pub use service::{checked_service, service_spec};
 pub use serving::{serving, serving_report};
 pub use trust::{trust, trust_message};
-pub use tunnel::{keys as tunnel_keys, keys_bytes as tunnel_keys_bytes};
 pub use volume::instances;

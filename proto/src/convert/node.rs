@@ -6,6 +6,7 @@ use shoal_common::{
     condition::{Condition, Effect},
     node::{Availability, DefaultBridge, Liveness, NodeDescription, Role, Transport, hostname},
     service::Amount,
+    tunnel::{HostTunnel, TunnelPeer},
 };
 
 use super::{
@@ -49,7 +50,9 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
                 return Err(Invalid::new(field, format!("{count} of them"), format!("at most {most}")));
             }
         }
+        let peer = d.tunnel.map(TunnelPeer::try_from).transpose()?;
         Ok(Self {
+            tunnel: peer.map(|peer| HostTunnel { peer, passes_trial: d.passes_trial }),
             hostname: hostname(&d.hostname)?,
             control_addr: read("control_addr", &d.control_addr, A_SOCKET_ADDRESS)?,
             vtep: address("vtep", &d.vtep)?,
@@ -139,6 +142,8 @@ impl From<NodeDescription> for pb::NodeDescription {
             level: d.level.0,
             addresses: d.addresses.iter().map(ToString::to_string).collect(),
             default_bridge: d.default_bridge.map(Into::into),
+            tunnel: d.tunnel.map(|it| it.peer.into()),
+            passes_trial: d.tunnel.is_some_and(|it| it.passes_trial),
             keys: keys_bytes(&d.keys),
             generic: d.generic.to_string(),
             routes: d.routes.iter().map(ToString::to_string).collect(),

@@ -66,14 +66,16 @@ pub(super) fn with_duty(all: &BTreeMap<IpAddr, Duty>, duty: Duty) -> Vec<String>
 }
 
 pub(super) fn mesh_config(n: &pb::NodeAssignment) -> Result<Option<MeshConfig>, Invalid> {
-    let own = || Ok(MeshConfig { index: n.seat.try_into()?, underlay: Mtu::try_from(n.relay_underlay)? });
+    let joins_halves = n.joins_halves;
+    let own = || Ok(MeshConfig { index: n.seat.try_into()?, underlay: Mtu::try_from(n.relay_underlay)?, joins_halves });
     (n.seat != 0).then(own).transpose()
 }
 
 pub(super) fn mesh_peer(s: pb::Seated) -> Result<(NodeId, MeshPeer), Invalid> {
-    Ok((id("node", s.node, NodeId)?, MeshPeer { index: s.seat.try_into()?, vtep: vtep(&s.vtep)? }))
+    let tunnel = s.tunnel.map(TryInto::try_into).transpose()?;
+    Ok((id("node", s.node, NodeId)?, MeshPeer { index: s.seat.try_into()?, vtep: vtep(&s.vtep)?, tunnel }))
 }
 
 pub(super) fn mesh_peer_entry((node, s): (NodeId, MeshPeer)) -> pb::Seated {
-    pb::Seated { node: node.0, seat: s.index.into(), vtep: vtep_bytes(s.vtep) }
+    pb::Seated { node: node.0, seat: s.index.into(), vtep: vtep_bytes(s.vtep), tunnel: s.tunnel.map(Into::into) }
 }

@@ -182,6 +182,7 @@ mod tests {
                 serving: *serving,
                 early: false,
                 keeps_name: false,
+                tunnel: None,
                 is_host: false,
             };
             (TaskId(*task), Arc::new(row))

@@ -62,6 +62,7 @@ fn description(number: usize, address: Ipv4Addr) -> NodeDescription {
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),
+        tunnel: None,
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

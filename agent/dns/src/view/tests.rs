@@ -40,6 +40,7 @@ pub(super) fn host() -> Assignment {
         role: Role::Worker,
         data_path_port: 4789,
         managers: managers.into(),
+        tunnel: Default::default(),
         key_turn: None,
         trust: Default::default(),
         reports_mounts: false,

@@ -20,12 +20,12 @@ impl Run<'_> {
         let passing: LinkName = format!("{}w", shoal_plan::names::PASSING_PREFIX)
             .parse()
             .expect("a prefix of 4 bytes and w are a link name");
-        let host = self.kernel.host();
+        let (host, key) = (self.kernel.host(), self.kernel.tunnel_key().map_err(Cause::Tunnel)?);
         let created = links::create(&mut host.route(), &passing, request::wireguard(&passing, *mtu));
         match created {
             Ok(()) => {
                 let prepared = host.enter(Wireguard::open).map_err(Into::into).and_then(|open| open);
-                if let Err(refusal) = prepared.and_then(|mut wireguard| wireguard.prepare(&passing, *port)) {
+                if let Err(refusal) = prepared.and_then(|mut wireguard| wireguard.prepare(&passing, *port, &key)) {
                     let _ = host.route().ask_one(request::delete_link(&passing));
                     return Err(refusal.into());
                 }
@@ -35,7 +35,7 @@ impl Run<'_> {
                 let _ = host.route().ask_one(request::delete_link(&passing));
                 let start = || {
                     let _context = self.kernel.runtime().enter();
-                    shoal_tunnel::start(self.kernel.program(), &self.kernel.tunnel(link), &passing, *port, *mtu)
+                    shoal_tunnel::start(self.kernel.program(), &self.kernel.tunnel(link), &passing, *port, *mtu, &key)
                 };
                 host.enter(start).and_then(|started| started).map_err(Cause::Tunnel)?;
                 let mtu = request::set(request::named(&passing).mtu(mtu.get()).build());

@@ -4,10 +4,9 @@ use nix::errno::Errno;
 use rtnetlink::sys::protocols::NETLINK_GENERIC;
 use shoal_common::{LinkName, tunnel::PublicKey};
 use shoal_plan::Peer;
-use shoal_tunnel::{KEEPALIVE_SECONDS, LinkState, SESSION_SECONDS};
+use shoal_tunnel::{KEEPALIVE_SECONDS, LinkState, PrivateKey, SESSION_SECONDS};
 use std::{
     collections::BTreeSet,
-    io,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     time::{Duration, SystemTime},
 };
@@ -78,16 +77,10 @@ impl Wireguard {
         request(self.family, 0, &body)
     }
 
-    /// Gives a link a new private key, and its port.
-    pub(crate) fn prepare(&mut self, link: &LinkName, port: u16) -> Result<(), Refusal> {
-        use rand::TryRngCore as _;
-        let mut key = [0; 32];
-        rand::rngs::OsRng.try_fill_bytes(&mut key).map_err(io::Error::other)?;
-        // Clamp the key, as RFC 7748 §5 requires.
-        key[0] &= 248;
-        key[31] = key[31] & 127 | 64;
+    /// Gives a link its private key and its port.
+    pub(crate) fn prepare(&mut self, link: &LinkName, port: u16, key: &PrivateKey) -> Result<(), Refusal> {
         let request = self.request(WG_CMD_SET_DEVICE, link, |body| {
-            push(body, WGDEVICE_A_PRIVATE_KEY, &key);
+            push(body, WGDEVICE_A_PRIVATE_KEY, &key.0);
             push(body, WGDEVICE_A_LISTEN_PORT, &port.to_ne_bytes());
         });
         self.socket.ask_one(request)
@@ -108,7 +101,13 @@ impl Wireguard {
     }
 
     pub(crate) fn observe(&mut self, link: &LinkName) -> Result<LinkState, Refusal> {
-        let mut seen = LinkState { key: PublicKey([0; 32]), port: 0, peers: Vec::new(), answering: BTreeSet::new() };
+        let mut seen = LinkState {
+            key: PublicKey([0; 32]),
+            port: 0,
+            peers: Vec::new(),
+            answering: BTreeSet::new(),
+            program: None,
+        };
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let request = self.request(WG_CMD_GET_DEVICE, link, |_| {});
         self.socket.dump(&request, |message| {
@@ -157,7 +156,8 @@ fn peer(peer: &Peer) -> Vec<u8> {
     push(&mut body, WGPEER_A_PUBLIC_KEY, &peer.key.0);
     push(&mut body, WGPEER_A_FLAGS, &WGPEER_F_REPLACE_ALLOWEDIPS.to_ne_bytes());
     push(&mut body, WGPEER_A_ENDPOINT, &sockaddr(peer.at));
-    push(&mut body, WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL, &KEEPALIVE_SECONDS.to_ne_bytes());
+    let keepalive = if peer.is_quiet { 0 } else { KEEPALIVE_SECONDS };
+    push(&mut body, WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL, &keepalive.to_ne_bytes());
     let (family, ip) = octets(peer.ip);
     let mut allowed = Vec::new();
     push(&mut allowed, WGALLOWEDIP_A_FAMILY, &family.to_ne_bytes());
@@ -178,6 +178,7 @@ fn peer_of(value: &[u8]) -> Option<Peer> {
         key: attribute(value, WGPEER_A_PUBLIC_KEY).and_then(key)?,
         ip: allowed.and_then(ip).unwrap_or(none),
         at: attribute(value, WGPEER_A_ENDPOINT).and_then(address).unwrap_or((none, 0).into()),
+        is_quiet: attribute(value, WGPEER_A_PERSISTENT_KEEPALIVE_INTERVAL).and_then(half).unwrap_or(0) == 0,
     })
 }
 
@@ -223,8 +224,10 @@ mod tests {
 
     #[test]
     fn a_peer_reads_back_as_it_was_written() {
-        for (ip, at) in [("192.0.2.7", "198.51.100.7:14789"), ("2001:db8::7", "[2001:db8::1]:14790")] {
-            let wanted = Peer { key: PublicKey([7; 32]), ip: ip.parse().unwrap(), at: at.parse().unwrap() };
+        for (ip, at, is_quiet) in
+            [("192.0.2.7", "198.51.100.7:4789", true), ("2001:db8::7", "[2001:db8::1]:4789", false)]
+        {
+            let wanted = Peer { key: PublicKey([7; 32]), ip: ip.parse().unwrap(), at: at.parse().unwrap(), is_quiet };
             let written = peer(&wanted);
             assert!(written.len() <= 140, "{}", written.len());
             assert_eq!((peer_of(&written), last_handshake(&written)), (Some(wanted), None));

@@ -1,7 +1,7 @@
 //! The host's own namespace: what each network adds to it, and its tables.
 
 use ipnet::IpNet;
-use shoal_common::{NetworkId, WorkloadId, assignment::NetworkKind};
+use shoal_common::{NetworkId, Vni, WorkloadId, assignment::NetworkKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
@@ -47,6 +47,7 @@ pub(super) fn namespace(
     if let Some(mesh) = &cx.mesh {
         mesh.on_host(cx, &mut host);
     }
+    host.peers.extend(cx.trial().into_iter().flatten().map(|vtep| (*vtep, Vni::TRIAL)));
     host.namespace.routing.extend(barriers(cx));
     host.namespace.forwards.v4 |= ports.forwards.v4;
     host.namespace.forwards.v6 |= ports.forwards.v6;
@@ -66,8 +67,9 @@ pub(super) fn namespace(
         if table.keeps_idle {
             namespace.tables.insert(nft::Family::Idle, nft::idle().into());
         }
-        let untracked = (has_overlays && cx.host.is_unfiltered).then(|| cx.local_address());
-        table.vxlan = Some(nft::Vxlan { port: cx.node.data_path_port, peers, overlays: has_overlays, untracked });
+        let (port, is_tunnelled) = (cx.node.data_path_port, cx.node.tunnel.encrypts());
+        let untracked = (has_overlays && cx.host.is_unfiltered && !is_tunnelled).then(|| cx.local_address());
+        table.vxlan = Some(nft::Vxlan { port, peers, overlays: has_overlays, untracked, is_tunnelled });
         namespace.anchors = nft::Anchor::needed_by(&table);
         parts.host.evict_unused();
         let mut table = parts.host.get((), table, |table| nft::host(table).into());

@@ -3,6 +3,7 @@
 use shoal_common::{
     MacAddr, NodeId, ServiceId, Vtep,
     assignment::{EndpointAssignment, Endpoints, MapDelta},
+    tunnel::TunnelPeer,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,7 +27,7 @@ pub(super) struct Members {
     pub(super) macs: Set<MacAddr>,
     pub(super) neighbours: Set<Neighbour>,
     /// The other hosts, and how many endpoints each has.
-    hosts: BTreeMap<Vtep, u32>,
+    hosts: BTreeMap<(Vtep, NodeId, Option<TunnelPeer>), u32>,
     /// The addresses of all endpoints.
     pub(super) alive: Set<Backend>,
     /// The addresses of the endpoints that get new connections through a VIP.
@@ -55,7 +56,11 @@ impl Members {
     }
 
     pub(super) fn hosts(&self) -> impl Iterator<Item = Vtep> {
-        self.hosts.keys().copied()
+        self.hosts.keys().map(|(vtep, ..)| *vtep)
+    }
+
+    pub(super) fn tunnels(&self) -> impl Iterator<Item = (NodeId, Vtep, TunnelPeer)> {
+        self.hosts.keys().filter_map(|(vtep, node, tunnel)| Some((*node, *vtep, (*tunnel)?)))
     }
 
     pub(super) fn backends(&self, service: ServiceId, is_v4: bool) -> nft::Backends {
@@ -80,7 +85,7 @@ impl Members {
             self.fdb.insert(Fdb { mac, dst: row.vtep });
             self.macs.insert(mac);
             self.neighbours.extend(neighbours(row));
-            *self.hosts.entry(row.vtep).or_default() += 1;
+            *self.hosts.entry((row.vtep, row.node, row.tunnel)).or_default() += 1;
         }
     }
 
@@ -100,10 +105,11 @@ impl Members {
             for neighbour in neighbours(row) {
                 self.neighbours.remove(&neighbour);
             }
-            if let Some(endpoints) = self.hosts.get_mut(&row.vtep) {
+            let host = (row.vtep, row.node, row.tunnel);
+            if let Some(endpoints) = self.hosts.get_mut(&host) {
                 *endpoints -= 1;
                 if *endpoints == 0 {
-                    self.hosts.remove(&row.vtep);
+                    self.hosts.remove(&host);
                 }
             }
         }

@@ -1,5 +1,5 @@
-//! The links of the routing mesh ([`crate::mesh`]). A bridge in a namespace of its own joins the host's link with two
-//! VXLAN links, one in clear and one through the tunnels.
+//! The links of the routing mesh ([`crate::mesh`]). A bridge in a namespace of its own joins the host's link with a
+//! VXLAN link of the cluster's transport. A cluster without a transport has one in clear, and one through the links of turns.
 
 use shoal_common::{
     Mtu, NodeId, Vni, Vtep,
@@ -34,6 +34,8 @@ pub(super) struct Inputs {
     ingress_nodes: IngressNodes,
     /// Whether this host has tasks of a service whose connections the mesh encrypts.
     serves_encrypted: bool,
+    /// Set if one link carries both halves of the mesh: whether that link is encrypted.
+    only_link: Option<bool>,
 }
 
 impl Inputs {
@@ -45,12 +47,13 @@ impl Inputs {
         let mut servers = BTreeSet::new();
         for row in rows() {
             for other in row.hosts.iter().filter(|(id, _)| **id != node).filter_map(|(_, host)| host.mesh) {
-                servers.extend([(other.to, false), (other.to, row.encrypted && has_tunnels)]);
+                servers.extend([(other.to, false), (other.to, own.joins_halves || (row.encrypted && has_tunnels))]);
             }
         }
         let is_encrypted = |service| cx.assignment.ingress.get(service).is_some_and(|row| row.encrypted);
         let underlay = own.underlay.min(cx.host.underlay_mtu);
-        let encrypts = rows().any(|row| row.encrypted);
+        let encrypts = rows().any(|row| cx.assignment.encrypts_mesh(row));
+        let is_tunnelled = cx.node.tunnel.encrypts();
         let inputs = Self {
             node,
             index: own.index,
@@ -58,7 +61,9 @@ impl Inputs {
             room: underlay.room_in_overlay(cx.host.vtep, encrypts),
             servers,
             ingress_nodes: cx.assignment.ingress_nodes.clone(),
-            serves_encrypted: has_tunnels && cx.assignment.tasks.values().any(|task| is_encrypted(&task.service)),
+            serves_encrypted: own.joins_halves
+                || (has_tunnels && cx.assignment.tasks.values().any(|task| is_encrypted(&task.service))),
+            only_link: (is_tunnelled || own.joins_halves).then_some(is_tunnelled),
         };
         Some(inputs).filter(|it| it.serves() || !it.servers.is_empty())
     }
@@ -78,9 +83,16 @@ impl Inputs {
         ingress_nodes.map(|(_, peer)| *peer).chain(servers.map(|(server, _)| *server))
     }
 
+    /// The ends of other hosts that the link in clear, or the encrypted one, leads to.
+    fn behind_link(&self, encrypted: bool) -> impl Iterator<Item = (Side, Vtep)> {
+        let halves = [false, true].into_iter().filter(move |half| self.only_link.unwrap_or(*half) == encrypted);
+        halves
+            .flat_map(move |half| self.others(half).map(move |it| (Side { index: it.index, encrypted: half }, it.vtep)))
+    }
+
     /// The hosts that send VXLAN packets of the mesh to this one, in clear or through the tunnels.
     pub(super) fn hosts(&self, encrypted: bool) -> impl Iterator<Item = (Vtep, Vni)> {
-        self.others(encrypted).map(|other| (other.vtep, Vni::MESH))
+        self.behind_link(encrypted).map(|(_, vtep)| (vtep, Vni::MESH))
     }
 
     pub(super) fn namespace(&self, cx: &Context<'_>) -> Namespace {
@@ -96,8 +108,8 @@ impl Inputs {
         ns.links.insert(names::uplink(), Link { bridge_fdb: [host].into_iter().collect(), ..uplink }.into());
         for (encrypted, through, local) in [(false, Ns::Host, cx.local_address()), (true, Ns::Tunnel, cx.host.vtep)] {
             let mut vxlan = port(LinkKind::Vxlan { vni: Vni::MESH, local, port: cx.node.data_path_port, through });
-            for MeshPeer { index, vtep } in self.others(encrypted) {
-                let mac = Side { index, encrypted }.mac();
+            for (side, vtep) in self.behind_link(encrypted) {
+                let mac = side.mac();
                 vxlan.fdb.insert(Fdb { mac, dst: vtep });
                 vxlan.bridge_fdb.insert(mac);
             }
@@ -105,7 +117,7 @@ impl Inputs {
                 ns.links.insert(names::mesh_vxlan(encrypted), vxlan.into());
             }
         }
-        ns.tables.insert(nft::Family::Bridge, nft::mesh(host).into());
+        ns.tables.insert(nft::Family::Bridge, nft::mesh(host, self.only_link.is_none()).into());
         ns
     }
 

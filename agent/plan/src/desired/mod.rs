@@ -22,7 +22,7 @@ use shoal_common::{
     gateway::{self, Exit},
     guest::Wiring,
     task::Endpoint,
-    tunnel::PublicKey,
+    tunnel::{PublicKey, TunnelDuty},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -63,7 +63,7 @@ pub struct HostFacts {
     pub routing: OtherRouting,
     /// Published ports at which the resolver process cannot listen, usually because another program uses them.
     pub closed: BTreeSet<Listener>,
-    /// The keys of other hosts that answer through this host's WireGuard links.
+    /// The keys of other hosts that answer through this host's links of turns.
     pub answering: BTreeSet<PublicKey>,
     /// The guests whose containers have a default route on another link, such as that of their runtime's own network.
     /// Their answers to clients outside might leave there.
@@ -190,6 +190,10 @@ fn world(cx: &Context<'_>, ports: &ports::Ports, parts: &mut Parts) -> World {
     if let Some(inputs) = tunnel::Inputs::of(cx, &parts.members) {
         world.namespaces.insert(Ns::Tunnel, parts.tunnel.get((), inputs, |inputs| cx.fitted(inputs.namespace())));
     }
+    if let Some(hosts) = cx.trial() {
+        let trial = crate::trial::namespace(cx.host.vtep, cx.local_address(), cx.node.data_path_port, hosts);
+        world.namespaces.insert(Ns::Trial, trial.into());
+    }
     parts.containers.evict_unused();
     let (mut wired, mut settings) = (BTreeMap::new(), Settings::of(cx.assignment));
     for (id, endpoints) in &cx.local {
@@ -250,6 +254,11 @@ impl<'a> Context<'a> {
     /// The address from which this host sends unencrypted VXLAN packets.
     fn local_address(&self) -> IpAddr {
         self.host.translated.unwrap_or(self.host.vtep)
+    }
+
+    /// The other hosts of this host's trial, if there are any.
+    fn trial(&self) -> Option<&'a BTreeSet<Vtep>> {
+        if let TunnelDuty::Trial(hosts) = &self.node.tunnel { Some(hosts).filter(|it| !it.is_empty()) } else { None }
     }
 
     fn ns(&self, id: WorkloadId) -> Ns {

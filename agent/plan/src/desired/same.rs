@@ -31,7 +31,7 @@ fn are_same<K: Ord, V>(a: &BTreeMap<K, Arc<V>>, b: &BTreeMap<K, Arc<V>>, same: i
 }
 
 fn of_node(node: &NodeAssignment) -> impl PartialEq + '_ {
-    (node.id, node.data_path_port, node.key_turn, node.mesh, &node.out_of_reach, &node.barriers)
+    (node.id, node.data_path_port, &node.tunnel, node.key_turn, node.mesh, &node.out_of_reach, &node.barriers)
 }
 
 fn of_task(task: &TaskAssignment) -> impl PartialEq + '_ {

@@ -1,16 +1,17 @@
-//! The namespace where the host's encrypted tunnels end. Nothing leads out of it but WireGuard links, and the VXLAN
-//! links of encrypted networks send from here.
+//! The namespace where the host's tunnel ends. Nothing leads out of it but WireGuard, and the VXLAN links of all that is
+//! encrypted send from here.
 
-use ipnet::IpNet;
+mod turns;
+
+use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_common::{
     Mtu, NetworkId, Vni, Vtep,
-    assignment::{NetworkKind, TunnelAssignment, Tunnels},
-    tunnel::{PublicKey, Turn},
+    assignment::NetworkKind,
+    tunnel::{TunnelDuty, TunnelPeer},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
-    sync::Arc,
 };
 
 use super::{Context, members::Members, sysctls};
@@ -18,23 +19,28 @@ use crate::{
     names, nft,
     world::{Link, LinkKind, Namespace, Peer, Route},
 };
+use turns::Turns;
 
 #[derive(Debug, PartialEq)]
 pub(super) struct Inputs {
     own: Vtep,
     mtu: Mtu,
     data_path_port: u16,
-    turn: Turn,
-    /// The other hosts of each encrypted network on this host, and of the encrypted half of the routing mesh.
+    /// The other hosts of each encrypted network on this host, and of the routing mesh as far as it is encrypted.
     hosts: BTreeSet<(Vtep, Vni)>,
-    tunnels: Tunnels,
-    answering: BTreeSet<PublicKey>,
+    /// Empty unless the cluster is encrypted. Without peers, there is no link.
+    peers: BTreeMap<Vtep, TunnelPeer>,
+    is_behind_nat: bool,
+    turns: Option<Turns>,
 }
 
 impl Inputs {
-    /// Returns `None` if the host needs no tunnels.
+    /// Returns `None` if the host sends nothing encrypted.
     pub(super) fn of(cx: &Context<'_>, members: &BTreeMap<NetworkId, Members>) -> Option<Self> {
-        let turn = cx.node.key_turn?;
+        let is_used = cx.node.tunnel.encrypts() && (!members.is_empty() || cx.mesh.is_some());
+        if !is_used && cx.node.key_turn.is_none() {
+            return None;
+        }
         let mut hosts = BTreeSet::new();
         for (id, network) in &cx.assignment.networks {
             // Only networks in use have members.
@@ -43,31 +49,23 @@ impl Inputs {
             }
         }
         hosts.extend(cx.mesh.iter().flat_map(|mesh| mesh.hosts(true)));
+        let (peers, is_behind_nat) = match cx.node.tunnel {
+            // A machine at another address may be a copy. Its handshakes would end the sessions of the original.
+            TunnelDuty::Carry { vtep, is_behind_nat } if vtep == cx.host.vtep => (peers(cx, members), is_behind_nat),
+            TunnelDuty::Carry { .. } | TunnelDuty::None | TunnelDuty::Trial(_) | TunnelDuty::Withdrawn => {
+                Default::default()
+            }
+        };
+        let turns = |turn| Turns { turn, tunnels: cx.assignment.tunnels.clone(), answering: cx.host.answering.clone() };
         Some(Self {
             own: cx.host.vtep,
             mtu: cx.host.underlay_mtu.inside_wireguard(cx.host.vtep),
             data_path_port: cx.node.data_path_port,
-            turn,
             hosts,
-            tunnels: cx.assignment.tunnels.clone(),
-            answering: cx.host.answering.clone(),
+            peers,
+            is_behind_nat,
+            turns: cx.node.key_turn.map(turns),
         })
-    }
-
-    /// The hosts that share an encrypted network with this one, and have keys. A host that has rejoined may have two
-    /// node records; only the newer one counts.
-    fn peers(&self) -> impl Iterator<Item = &TunnelAssignment> {
-        let hosts: BTreeSet<Vtep> = self.hosts.iter().map(|(vtep, _)| *vtep).collect();
-        let tunnels = self.tunnels.values().map(Arc::as_ref).filter(|tunnel| hosts.contains(&tunnel.vtep));
-        tunnels.map(|tunnel| (tunnel.vtep, tunnel)).collect::<BTreeMap<_, _>>().into_values()
-    }
-
-    /// The key rotation (turn) whose WireGuard link carries packets to a peer: the latest on which the peer answers. So
-    /// packets take the old link until the new one works.
-    fn turn_to(&self, peer: &TunnelAssignment) -> Option<Turn> {
-        let common = || self.turn.and_last().filter(|turn| peer.keys.contains_key(turn));
-        let answers = |turn: &Turn| peer.keys.get(turn).is_some_and(|key| self.answering.contains(key));
-        common().filter(answers).max().or_else(|| common().max())
     }
 
     pub(super) fn namespace(&self) -> Namespace {
@@ -81,24 +79,47 @@ impl Inputs {
             ("net/ipv6/conf/all/disable_ipv6", "0"),
             ("net/ipv6/conf/default/disable_ipv6", "0"),
         ]);
-        for turn in self.turn.and_last() {
-            let port = turn.port(self.data_path_port);
-            let mut link = Link::new(LinkKind::Wireguard { port }, self.mtu);
-            link.addresses = [IpNet::from(self.own)].into();
-            let peer = |of: &TunnelAssignment| {
-                let key = *of.keys.get(&turn)?;
-                Some(Peer { key, ip: of.vtep, at: SocketAddr::new(of.vtep, port) })
-            };
-            link.peers = self.peers().filter_map(peer).collect();
-            ns.links.insert(names::tunnel(turn), link.into());
-        }
-        let route = |peer: &TunnelAssignment| {
-            let link = names::tunnel(self.turn_to(peer)?);
-            Some(Route { to: IpNet::from(peer.vtep), via: None, link })
+        let port = self.data_path_port;
+        let link_at = |port| Link {
+            addresses: [IpNet::from(self.own)].into(),
+            ..Link::new(LinkKind::Wireguard { port }, self.mtu)
         };
-        ns.routes = self.peers().filter_map(route).collect();
-        let table = nft::tunnel(self.data_path_port, &self.hosts);
-        ns.tables.insert(nft::Family::Inet, table.into());
+        if let Some(turns) = &self.turns {
+            turns.add(&mut ns, &self.hosts.iter().map(|(vtep, _)| *vtep).collect(), port, link_at);
+        }
+        if !self.peers.is_empty() {
+            // Only keepalives hold the way open through a router.
+            let peer = |(ip, it): (&Vtep, &TunnelPeer)| Peer {
+                key: it.key,
+                ip: *ip,
+                at: SocketAddr::new(*ip, port),
+                is_quiet: !self.is_behind_nat,
+            };
+            let roaming = self.peers.values().filter(|it| it.is_behind_nat).map(|it| it.key).collect();
+            let link = Link { peers: self.peers.iter().map(peer).collect(), roaming, ..link_at(port) };
+            ns.links.insert(names::tunnel(), link.into());
+            // WireGuard drops a packet to an address that no peer has.
+            let to = if self.own.is_ipv4() { Ipv4Net::default().into() } else { Ipv6Net::default().into() };
+            ns.routes = [Route { to, via: None, link: names::tunnel() }].into();
+        }
+        ns.tables.insert(nft::Family::Inet, nft::tunnel(port, &self.hosts).into());
         ns
     }
+}
+
+/// The other hosts of this host's overlays and of its part of the routing mesh. A host that has rejoined may have two node
+/// records; only the newer one counts.
+fn peers(cx: &Context<'_>, members: &BTreeMap<NetworkId, Members>) -> BTreeMap<Vtep, TunnelPeer> {
+    let mut all = Vec::from_iter(members.values().flat_map(Members::tunnels));
+    if cx.mesh.is_some() {
+        let servers = cx.assignment.ingress.values().flat_map(|row| &row.hosts);
+        let servers = servers.filter_map(|(node, host)| Some((*node, host.mesh?.to)));
+        let of_mesh = cx.assignment.ingress_nodes.iter().map(|(node, peer)| (*node, *peer)).chain(servers);
+        all.extend(of_mesh.filter_map(|(node, peer)| Some((node, peer.vtep, peer.tunnel?))));
+    }
+    all.sort_by_key(|(node, ..)| *node);
+    let mut peers = BTreeMap::new();
+    peers.extend(all.into_iter().map(|(_, vtep, peer)| (vtep, peer)));
+    peers.remove(&cx.host.vtep);
+    peers
 }

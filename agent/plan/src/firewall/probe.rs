@@ -109,24 +109,29 @@ fn forwarded<'a>(host: &'a Namespace, way_out: &'a LinkName) -> impl Iterator<It
     })
 }
 
-/// The packet that each overlay needs: VXLAN from another host.
+/// The packet that each overlay needs: VXLAN or WireGuard from another host.
 fn encapsulated<'a>(desired: &'a World, underlay: &'a LinkName) -> impl Iterator<Item = Packet> + 'a {
     let links = desired.namespaces.values().filter_map(|sandbox| sandbox.links.get(&names::vxlan()));
-    links.filter_map(|link| {
+    let plain = links.filter_map(|link| {
         let LinkKind::Vxlan { local, port, through: Ns::Host, .. } = link.kind else { return None };
-        Some(Packet {
-            hook: Hook::Input,
-            input: underlay.to_string(),
-            output: String::new(),
-            family: if local.is_ipv4() { Ip::V4 } else { Ip::V6 },
-            transport: Protocol::Udp,
-            from: Some(link.fdb.get_min()?.dst),
-            to: Some(local),
-            port: Some(port),
-            asked_port: None,
-            is_answer: false,
-            is_translated: false,
-        })
+        Some((link.fdb.get_min()?.dst, Some(local), port))
+    });
+    // A host behind NAT begins each flow itself, and the packets of its peers come from addresses that only the kernel knows.
+    let tunnel = desired.namespaces.get(&Ns::Tunnel).and_then(|tunnel| tunnel.links.get(&names::tunnel()));
+    let peer =
+        tunnel.and_then(|link| link.peers.iter().find(|peer| peer.is_quiet && !link.roaming.contains(&peer.key)));
+    plain.chain(peer.map(|peer| (peer.ip, None, peer.at.port()))).map(|(from, to, port)| Packet {
+        hook: Hook::Input,
+        input: underlay.to_string(),
+        output: String::new(),
+        family: Ip::of(from),
+        transport: Protocol::Udp,
+        from: Some(from),
+        to,
+        port: Some(port),
+        asked_port: None,
+        is_answer: false,
+        is_translated: false,
     })
 }
 

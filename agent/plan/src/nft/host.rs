@@ -60,6 +60,8 @@ pub struct Vxlan {
     /// The address at which this host sends and receives VXLAN, if those packets can skip conntrack. Otherwise each
     /// inner connection would add an outer entry in each direction.
     pub untracked: Option<IpAddr>,
+    /// Whether WireGuard has the port. It checks its packets itself, and no host accepts VXLAN there.
+    pub is_tunnelled: bool,
 }
 
 /// What the host's table must know about a bridge.
@@ -115,7 +117,7 @@ pub fn host(of: &HostRules) -> Table {
     // The host's own processes must not send VXLAN either, not even to this host. Otherwise an unprivileged user could
     // write into every network.
     let mut sent = [misled(of), tags(of, Direction::Out)].concat();
-    if let Some(vxlan) = &of.vxlan {
+    if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| !vxlan.is_tunnelled) {
         sent.extend((of.mesh.is_some() || of.has_access).then(|| rule([Match::Class(mesh::CLASS)], Action::Accept)));
         sent.push(rule([vxlan.port(), Match::FromProcess], Action::Drop));
     }
@@ -368,7 +370,7 @@ fn input(of: &HostRules) -> Vec<Rule> {
     }
     // VXLAN of a network is accepted only from the other hosts of that network. This host's own address is not among
     // them, because it sends nothing to itself.
-    if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| vxlan.overlays) {
+    if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| vxlan.overlays && !vxlan.is_tunnelled) {
         let (v4, v6): (BTreeSet<_>, BTreeSet<_>) = vxlan.peers.iter().copied().partition(|(ip, _)| ip.is_ipv4());
         let known = [v4, v6].into_iter().filter(|these| !these.is_empty());
         rules.extend(known.map(|these| rule([vxlan.port(), Match::VxlanFrom(these)], Action::Accept)));

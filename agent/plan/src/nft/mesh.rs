@@ -82,13 +82,14 @@ impl Mesh {
     }
 }
 
-/// The table of the mesh's bridge. `host` is the MAC address of the host's link.
-pub fn mesh(host: MacAddr) -> Table {
+/// The table of the mesh's bridge. `host` is the MAC address of the host's link. With `guards_half`, the encrypted half
+/// of the mesh may not arrive in clear.
+pub fn mesh(host: MacAddr, guards_half: bool) -> Table {
     let named = |link: LinkName| Interface::Named(link.to_string());
     let returning = |ip| rule([Match::FrameTo(mesh::gateway_mac())], Action::ReturnToIngress(ip));
     let mut rules = Ip::BOTH.map(returning).to_vec();
     rules.extend([Action::Classify(CLASS), Action::Accept].map(|it| rule([Match::In(named(names::uplink()))], it)));
-    for ip in Ip::BOTH {
+    for ip in Ip::BOTH.into_iter().filter(|_| guards_half) {
         let encrypted = mesh::block(ip, true);
         let in_clear = |it| rule([Match::In(named(names::mesh_vxlan(false))), it], Action::Drop);
         rules.extend([Match::FromNet(encrypted), Match::ToNet(encrypted)].map(in_clear));

@@ -46,15 +46,16 @@ impl fmt::Display for Op {
             }
             Op::AddWireguard { ns, link, port, mtu } => {
                 write!(f, "ip link add {link} mtu {} netns {ns} type wireguard; ", mtu.get())?;
-                write!(f, "ip netns exec {ns} wg set {link} listen-port {port} private-key <(wg genkey)")
+                write!(f, "ip netns exec {ns} wg set {link} listen-port {port} private-key KEY_FILE")
             }
             Op::SetPeers { ns, link, gone, come } => {
                 write!(f, "ip netns exec {ns} wg set {link}")?;
                 for key in gone {
                     write!(f, " peer {key} remove")?;
                 }
-                for Peer { key, ip, at } in come {
-                    write!(f, " peer {key} endpoint {at} allowed-ips {ip} persistent-keepalive 25")?;
+                for Peer { key, ip, at, is_quiet } in come {
+                    let keepalive = if *is_quiet { "off" } else { "25" };
+                    write!(f, " peer {key} endpoint {at} allowed-ips {ip} persistent-keepalive {keepalive}")?;
                 }
                 Ok(())
             }

@@ -97,7 +97,7 @@ fn a_host_that_has_joined_again_is_one_peer_with_its_new_key() {
     let again = TunnelAssignment { vtep: facts(2).vtep, keys: [(TURN, key(9, TURN))].into() };
     assignment.tunnels.insert(NodeId(9), again.into());
     let world = wanted(&assignment);
-    let peers = &world.namespaces[&Ns::Tunnel].links[&names::tunnel(TURN)].peers;
+    let peers = &world.namespaces[&Ns::Tunnel].links[&names::tunnel_of(TURN)].peers;
     assert_eq!(peers.iter().map(|peer| peer.key).collect::<Vec<_>>(), [key(9, TURN)]);
 }
 

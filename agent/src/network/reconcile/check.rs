@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use super::{Due, Reconciler};
 use crate::{
     containers,
-    network::tunnels,
     network_check::{Check, Checked},
 };
 
@@ -48,23 +47,16 @@ impl Reconciler {
             // The firewall tables of the host's namespace concern every network.
             (Ns::Host, None) => true,
             (Ns::Host, Some(of)) => of == link.as_str() || !op.concerns(&self.desired).is_disjoint(&own),
-            (Ns::Tunnel | Ns::Mesh | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_), _) => true,
+            (Ns::Tunnel | Ns::Mesh | Ns::Trial | Ns::Sandbox(_) | Ns::Task(_) | Ns::Guest(_), _) => true,
         };
         let differences = plan(&self.desired, &actual, &scope);
         let differences = differences.iter().filter(|op| concerns(op)).map(Op::to_string);
         let too_large = too_large(assigned, &self.facts).map(|(mtu, carried)| {
             format!("# packets of {mtu} bytes do not fit: an overlay on this host's underlay carries at most {carried}")
         });
-        let tunnel = actual.namespaces.get(&Ns::Tunnel).filter(|_| is_encrypted);
-        let silent = tunnel.map(|tunnel| tunnels::silent(&planned, network, tunnel)).unwrap_or_default();
-        let silent = silent.iter().map(|host| {
-            format!(
-                "# host {host} does not answer through its tunnel: is it up, and do firewalls let its UDP ports pass?"
-            )
-        });
         let paths = self.host.health_report().borrow().paths.conditions(Some(network));
         let paths = paths.into_iter().map(|condition| format!("# {condition}"));
-        let differences = differences.chain(too_large).chain(silent).chain(paths).collect();
+        let differences = differences.chain(too_large).chain(paths).collect();
         let vxlan = matches!(assigned.kind, NetworkKind::Overlay { .. }).then(|| {
             let [(desired_fdb, desired_neighbours), (actual_fdb, actual_neighbours)] =
                 [entries(&self.desired, network), entries(&actual, network)];

@@ -7,7 +7,7 @@ use std::collections::{BTreeSet, btree_map::Entry};
 use tokio::time::Instant;
 
 use super::{Due, Reconciler};
-use crate::network::{default_routes, progress::Failure, scope, tunnels};
+use crate::network::{default_routes, greetings, progress::Failure, scope, tunnels};
 
 /// The most rounds in one pass. Each further round retries what failed in the one before.
 const ROUNDS: usize = 3;
@@ -67,6 +67,10 @@ impl Reconciler {
             let failed = self.kernel.apply_all(&ops).await;
             if !ops.is_empty() {
                 self.settle.acted(Instant::now());
+            }
+            self.ungreeted.extend(greetings::new_peers(&ops));
+            if scope.contains(&Ns::Tunnel) && failed.iter().all(|(_, error)| error.op.ns() != Ns::Tunnel) {
+                self.greetings.add(std::mem::take(&mut self.ungreeted), &self.planned);
             }
             if guessed && !failed.is_empty() {
                 // The assumed state of a namespace was wrong. The next round observes all namespaces in scope.

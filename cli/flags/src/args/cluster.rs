@@ -1,14 +1,14 @@
 //! `init`, `join`, `join-token`, `leave`, `backup`, `restore`, `cluster …`.
 
 use super::{Format, route::Acme};
-use crate::units::{duration, subnet};
+use crate::units::subnet;
 use clap::{Args, Subcommand};
 use ipnet::IpNet;
 use shoal_common::{
     Name, Views,
     node::{Availability, Role},
 };
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 #[derive(Debug, Subcommand)]
 pub enum Swarm {
@@ -46,6 +46,9 @@ pub struct Create {
     pub servers: Servers,
     #[command(flatten)]
     pub pools: Pools,
+    /// Encrypt all overlays and published ports between the hosts; =false sends plain VXLAN, for hosts on a VPN or for line rate
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
+    pub encrypted: bool,
     #[command(flatten)]
     pub acme: Acme,
 }
@@ -72,6 +75,9 @@ pub struct Update {
     /// kubernetes=cluster.local,mesos=mesos. '' turns them off
     #[arg(long, value_name = "SCHEMA[=DOMAIN],…", value_parser = views)]
     pub names: Option<Views>,
+    /// Encrypt all overlays and published ports between the hosts, once all hosts are ready; =false ends that at once
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub encrypted: Option<bool>,
     /// Lock managers: each needs an unlock key after its daemon has started
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub autolock: Option<bool>,
@@ -127,6 +133,9 @@ pub struct Upgrade {
     /// Do not ask before the last host, after which there may be no way back
     #[arg(short, long, requires = "package")]
     pub yes: bool,
+    /// =false keeps a cluster of release 0.4 plain; otherwise it encrypts everything between its hosts after the last one
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with = "check")]
+    pub encrypted: Option<bool>,
     #[command(flatten)]
     pub format: Format,
 }
@@ -139,15 +148,12 @@ pub struct Init {
     pub advertise_addr: String,
     #[command(flatten)]
     pub pools: Pools,
-    /// UDP port that VXLAN uses on every host
+    /// UDP port at which hosts exchange the packets of overlays and published ports
     #[arg(long, value_name = "PORT", default_value_t = 4789, value_parser = clap::value_parser!(u32).range(1024..=49151))]
     pub data_path_port: u32,
-    /// Encrypt the traffic between hosts on overlay networks, except on those created with --opt encrypted=false
-    #[arg(long)]
+    /// Encrypt all overlays and published ports between the hosts; =false sends plain VXLAN, for hosts on a VPN or for line rate
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub encrypted: bool,
-    /// How long hosts use a key for encrypted overlays, such as 12h; at least 30s
-    #[arg(long, value_name = "DURATION", default_value = "12h", value_parser = duration)]
-    pub key_life: Duration,
     /// Lock managers: each needs an unlock key after its daemon has started
     #[arg(long)]
     pub autolock: bool,
@@ -162,7 +168,7 @@ pub struct Init {
     #[arg(
         long,
         conflicts_with_all = [
-            "default_addr_pool", "default_addr_pool_mask_length", "data_path_port", "encrypted", "key_life", "autolock", "availability",
+            "default_addr_pool", "default_addr_pool_mask_length", "data_path_port", "encrypted", "autolock", "availability",
             "task_history_limit",
         ]
     )]

@@ -151,6 +151,9 @@ pub struct Update {
     /// Allow standalone containers to join; =false ends that
     #[arg(long, value_name = "BOOL", group = "change", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub attachable: Option<bool>,
+    /// Whether an overlay insists on encryption, so that the cluster cannot be made plain; =false ends that
+    #[arg(long, value_name = "BOOL", group = "change", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub encrypted: Option<bool>,
     /// MTU of an overlay, from 1280 to 65535; 0 derives it from the links of the hosts
     #[arg(long, value_name = "BYTES", value_parser = mtu, group = "change")]
     pub mtu: Option<u32>,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
 use crate::{
-    command::{clear_ports, report_all, service::note_paths},
+    command::{report_all, service::note_paths},
     failure::{Exit, Failure},
     out,
     progress::follow::{Remedy, Unconverged, WATCHED_MAX, watched},
@@ -72,7 +72,6 @@ impl Accepted {
                 out::note(format!("{name} stays stopped; 'shoal compose start' starts it with this version"));
             }
         }
-        clear_ports::warn(client, in_order(changed.clone(), &dependencies)).await;
         Ok(Self {
             services: names.into_iter().zip(found).collect(),
             changed,

@@ -14,6 +14,7 @@ use shoal_common::{
     label,
     service::{Mode, RestartCondition, RestartPolicy, UpdatePolicy},
     setting::{DEFAULTS, REPLACE_UNHEALTHY, RESOLVE_SELF},
+    tunnel::ENCRYPTED_LABEL,
 };
 use shoal_flags::service::Spec;
 use shoal_proto::pb;
@@ -29,6 +30,8 @@ pub(super) struct Answers {
     pub(super) services: Vec<pb::Service>,
     /// The writable mounts of the services that [`unnamed::concerned`] names.
     pub(super) mounts: Vec<pb::TaskMount>,
+    /// Empty from level 9 on.
+    pub(super) nodes: Vec<pb::Node>,
 }
 
 /// One change, with all that it concerns.
@@ -66,16 +69,29 @@ impl fmt::Display for Notice {
     }
 }
 
-pub(super) fn of_cluster(Answers { services, mounts }: &Answers) -> Vec<Notice> {
+pub(super) fn of_cluster(Answers { services, mounts, nodes }: &Answers) -> Vec<Notice> {
     let later = |it: Notice| Notice { change: format!("from the next 'up' on, {}", it.change), ..it };
     let defaults = changed_defaults(services, &|_, _| true).into_iter().map(later);
-    defaults
+    of_transport(nodes)
+        .into_iter()
+        .chain(defaults)
         .chain(jobs::notice(services))
         .chain(jobs::of_single_tasks(services))
         .chain(databases::notice(services))
         .chain(unnamed::notices(services, mounts))
         .chain(files::notices(services))
         .collect()
+}
+
+fn of_transport(nodes: &[pb::Node]) -> Option<Notice> {
+    let is_plain = nodes.iter().any(|node| node.labels.get(ENCRYPTED_LABEL).is_some_and(|value| value == "false"));
+    let hosts = nodes.iter().filter(|_| !is_plain).filter_map(|node| Some(node.description.as_ref()?.hostname.clone()));
+    Notice::new(
+        hosts.collect(),
+        "after the last host, all overlays and published ports between them take WireGuard at the data path port, which \
+         pauses that traffic for up to 6 s, lowers the MTU by 60 (80 over IPv6) and costs CPU in bulk transfers",
+        "to stay plain, run 'shoal cluster upgrade --encrypted=false' first",
+    )
 }
 
 /// The changed defaults that take effect if `up` deploys these specs. `present` are the cluster's services.

@@ -1,6 +1,7 @@
 //! Decides which addresses of the first server are tried, and which of them the cluster uses.
 
 use ipnet::IpNet;
+use shoal_common::net::is_public;
 use std::net::IpAddr;
 
 use super::server::{Address, Facts};
@@ -29,7 +30,7 @@ impl Trial {
         self.ways.iter().all(Result::is_ok)
     }
 
-    pub(super) fn is_public(&self) -> bool {
+    fn is_public(&self) -> bool {
         is_public(self.manager) || self.ways.iter().flatten().any(|way| is_public(way.own))
     }
 
@@ -101,14 +102,6 @@ fn is_beside_public(facts: &Facts, address: &Address) -> bool {
 fn is_shared(all: &[&Facts], address: &Address) -> bool {
     let is_neighbour = |it: &Address| address.net.contains(&it.net.addr()) && it.net.addr() != address.net.addr();
     all[1..].iter().all(|other| other.addresses.iter().any(is_neighbour))
-}
-
-pub fn is_public(address: IpAddr) -> bool {
-    match address {
-        // 100.64.0.0/10 is for carriers (RFC 6598), and VPNs such as Tailscale use it.
-        IpAddr::V4(v4) => !(v4.is_private() || v4.is_loopback() || v4.is_link_local() || v4.to_bits() >> 22 == 0x191),
-        IpAddr::V6(v6) => !(v6.is_unique_local() || v6.is_loopback() || v6.is_unicast_link_local()),
-    }
 }
 
 #[cfg(test)]

@@ -41,7 +41,7 @@ pub(super) async fn of_new_cluster(
              Open TCP port {port} between the servers, and run this command again"
         )));
     };
-    warn(best, &trials, others, attendance);
+    warn(best, others, attendance);
     Ok([Some(best.manager)].into_iter().chain(advertised(best)).collect())
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn of_joining(
             manager.port()
         )));
     };
-    warn(best, &trials, servers, attendance);
+    warn(best, servers, attendance);
     Ok(advertised(best).collect())
 }
 
@@ -124,15 +124,7 @@ fn advertised(trial: &Trial) -> impl Iterator<Item = Option<IpAddr>> {
     trial.ways.iter().flatten().map(|way| Some(way.own))
 }
 
-fn warn(best: &Trial, trials: &[Trial], servers: &[&Server], attendance: Attendance) {
-    if best.is_public() {
-        let private = Vec::from_iter(trials.iter().filter(|trial| !address::is_public(trial.manager)).cloned());
-        attendance.note(&format!(
-            "warning: the hosts reach each other over a public network, which an overlay crosses in clear unless it has the \
-             option 'encrypted'{}",
-            failures(&private, servers)
-        ));
-    }
+fn warn(best: &Trial, servers: &[&Server], attendance: Attendance) {
     for (way, server) in best.ways.iter().flatten().zip(servers) {
         if let Some(why) = &way.no_way_back {
             attendance.note(&format!("warning: the first server does not reach {} at {}: {why}", server.to, way.own));

@@ -7,7 +7,6 @@ mod data;
 mod databases;
 pub(crate) mod images;
 mod intent;
-mod mesh;
 pub(crate) mod networks;
 mod schedules;
 mod split;
@@ -57,7 +56,6 @@ impl Consequences {
             found.refusals.extend(copies::of_one_off(new, [before, after]).filter(|_| old.is_none()));
             addresses::check(old, new, [before, after], &mut found);
             found.warnings.extend(networks::of_ports(old.map(|it| &it.spec), &new.spec, after));
-            found.warnings.extend(mesh::in_clear(old.map(|it| &it.spec), &new.spec, after));
             found.warnings.extend(fits_nowhere(old, new, after));
             found.warnings.extend(freezes_with_a_manager(old, new, after));
             let earlier = old.or_else(|| renamed(new, before));

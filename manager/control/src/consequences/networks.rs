@@ -31,7 +31,7 @@ pub fn of_network(spec: &NetworkSpec) -> Vec<String> {
 /// Refuses to raise the MTU of an overlay in use above what its hosts carry. Larger packets would be lost.
 pub(super) fn of_larger_mtu(old: &Network, new: &Network, state: &State) -> Option<Invalid> {
     let mtu = new.spec.mtu.filter(|mtu| old.spec.mtu.is_none_or(|old| *mtu > old))?;
-    let automatic = Network { spec: NetworkSpec { mtu: None, ..new.spec.clone() }, ..new.clone() };
+    let automatic = Network { spec: NetworkSpec { mtu: None, ..new.spec.clone() }, kept_mtu: None, ..new.clone() };
     let carried = network_mtu(state, &automatic).filter(|carried| mtu > *carried)?;
     let is_used =
         state.tasks_of_network(new.id).next().is_some() || state.containers_of_network(new.id).next().is_some();

@@ -440,6 +440,7 @@ pub fn description(n: u64) -> NodeDescription {
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),
+        tunnel: None,
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

@@ -249,7 +249,7 @@ impl Route {
             id: network.id,
             name: network.name().to_string(),
             vni: network.vni,
-            is_encrypted: network.spec.is_encrypted(),
+            is_encrypted: state.encrypts(network),
         };
         let is_v4 = self.address.is_ipv4();
         let on_it = |endpoints: &[Endpoint]| {
@@ -343,7 +343,8 @@ impl Route {
             let networks = networks.chain(service.spec.networks.iter().map(|it| it.network));
             self.mesh = Mesh {
                 peers: ends.iter().map(|(end, _)| end.node).filter(is_in_mesh).collect(),
-                is_encrypted: networks.filter_map(|id| state.networks.get(&id)).any(|it| it.spec.is_encrypted()),
+                is_encrypted: state.is_encrypted()
+                    || networks.filter_map(|id| state.networks.get(&id)).any(|it| state.encrypts(it)),
             };
             (Some(service.id), ends)
         } else {

@@ -61,6 +61,7 @@ pub(super) fn description(nth: u64, level: Level) -> NodeDescription {
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),
+        tunnel: None,
         keys: Default::default(),
         generic: Default::default(),
         supports_mesh: false,

@@ -295,6 +295,7 @@ fn description(hostname: &str) -> NodeDescription {
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),
+        tunnel: None,
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

@@ -190,6 +190,7 @@ pub(super) fn description(hostname: &str, addr: SocketAddr) -> NodeDescription {
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),
+        tunnel: None,
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

@@ -5,10 +5,11 @@ pub(crate) mod epoch;
 mod machine;
 mod node;
 mod notify;
+mod transport;
 
 use shoal_common::{
-    Invalid, NodeId, UnlockKey,
-    node::{NodeDescription, Role},
+    Invalid, Level, NodeId, UnlockKey,
+    node::{NodeDescription, Role, Transport},
     subnet::check_pools,
     tunnel::Turn,
     views::Views,
@@ -48,6 +49,7 @@ impl State {
             trust: Default::default(),
             rotation: None,
             timelines: Default::default(),
+            transport: (description.level >= Level::V0_5).then_some(Transport::of(settings.encryption.by_default)),
         }));
         self.level = description.level;
         let id = NodeId(self.next_id());

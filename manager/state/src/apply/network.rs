@@ -12,11 +12,12 @@ mod policy;
 pub(super) mod ports;
 
 use shoal_common::{
-    Invalid, LinkName, NetworkId, NodeId, ServiceId, WorkloadId,
+    Invalid, Level, LinkName, NetworkId, NodeId, ServiceId, WorkloadId,
     container::Wanted,
     name::Labels,
+    net::is_public,
     network::{BridgeOptions, Driver, NetworkSpec},
-    node::DefaultBridge,
+    node::{DefaultBridge, Transport},
     subnet::SubnetSpec,
     tunnel::Turn,
 };
@@ -67,26 +68,50 @@ impl State {
             Driver::Overlay => Some(self.take_vni()?),
             Driver::Bridge(_) | Driver::Macvlan(_) => None,
         };
-        let spec = NetworkSpec { encrypted: self.encrypts(spec)?, ..spec.clone() };
-        if spec.is_encrypted() && self.cluster.as_ref().is_some_and(|cluster| cluster.keys.turn == Turn(0)) {
-            self.cluster_mut()?.keys = KeyTurn { turn: Turn(1), since: entry.at };
-        }
+        let spec = NetworkSpec { encrypted: self.option_encrypted(spec, None)?, ..spec.clone() };
+        self.begin_turns(entry, &spec)?;
         let id = NetworkId(self.next_id());
         let has_barrier = spec.host_access && self.level >= migration::HAS_BARRIERS;
-        let network = Network { id, spec, vni, pools, created: entry.at, has_barrier };
+        let network = Network { id, spec, vni, pools, created: entry.at, has_barrier, kept_mtu: None };
         self.check_host_access(&network)?;
         self.networks.insert(id, network);
         Ok(Reply::Network(id))
     }
 
-    /// Whether hosts must encrypt the network. `None` if it is not an overlay.
-    pub(super) fn encrypts(&self, spec: &NetworkSpec) -> Result<Option<bool>, Invalid> {
+    fn begin_turns(&mut self, entry: Entry, spec: &NetworkSpec) -> Result<(), Rejection> {
+        let has_none = self.cluster.as_ref().is_some_and(|it| it.transport.is_none() && it.keys.turn == Turn(0));
+        if spec.asks_for_encryption() && has_none {
+            self.cluster_mut()?.keys = KeyTurn { turn: Turn(1), since: entry.at };
+        }
+        Ok(())
+    }
+
+    /// The option `encrypted` that a network gets. `old` is its present spec, if it exists.
+    pub(super) fn option_encrypted(
+        &self,
+        spec: &NetworkSpec,
+        old: Option<&NetworkSpec>,
+    ) -> Result<Option<bool>, Invalid> {
+        let by_default = self.cluster.as_ref().is_some_and(|cluster| cluster.settings.encryption.by_default);
         match spec.driver {
-            Driver::Overlay => {
-                let by_default = self.cluster.as_ref().is_some_and(|cluster| cluster.settings.encryption.by_default);
-                Ok(spec.encrypted.or(by_default.then_some(true)))
+            Driver::Overlay if self.level < Level::V0_5 => Ok(spec.encrypted.or(by_default.then_some(true))),
+            Driver::Overlay if self.transport() == Some(Transport::Vxlan) && spec.asks_for_encryption() => {
+                let why = "the cluster is plain: run 'shoal cluster update --encrypted', or leave out this option";
+                Err(Invalid::because(
+                    "encrypted",
+                    true,
+                    format!("network {} asks for encryption, but {why}", spec.name),
+                ))
             }
-            Driver::Bridge(_) | Driver::Macvlan(_) if spec.is_encrypted() => {
+            Driver::Overlay => {
+                // A cluster that waits to be encrypted must not begin to send a new network over the internet in clear.
+                let has_public_host = || self.nodes.values().any(|node| is_public(node.description.vtep));
+                let is_due = self.transport().is_none() && !self.is_meant_to_be_plain();
+                let of_new = || (is_due && (by_default || has_public_host())).then_some(true);
+                // Earlier releases have set the option by themselves, so no file ends it by its silence.
+                Ok(spec.encrypted.or_else(|| old.map_or_else(of_new, |old| old.encrypted)))
+            }
+            Driver::Bridge(_) | Driver::Macvlan(_) if spec.asks_for_encryption() => {
                 Err(Invalid::because("encrypted", true, "only overlay networks have this option"))
             }
             Driver::Bridge(_) | Driver::Macvlan(_) => Ok(None),

@@ -260,13 +260,13 @@ impl State {
         let there = self.networks.named(spec.name.as_str(), None);
         let mut did = Did::Created;
         if let Some((id, old)) = there.map(|network| (network.id, network.spec.clone())) {
-            let mut wanted =
-                NetworkSpec { encrypted: self.encrypts(spec)?, host_access: old.host_access, ..spec.clone() };
+            let encrypted = self.option_encrypted(spec, Some(&old))?;
+            let mut wanted = NetworkSpec { encrypted, host_access: old.host_access, ..spec.clone() };
             // No file has asked for IPv6 that only leads out, so none ends it by its silence.
             if old.ipv6_is_outgoing && !wanted.ipv6 {
                 (wanted.ipv6, wanted.ipv6_is_outgoing) = (true, true);
             }
-            if let Some(did) = self.keep_network(id, &wanted)? {
+            if let Some(did) = self.keep_network(entry, id, &wanted)? {
                 self.leaving.remove(&id);
                 // Like a policy, host access that no file has asked for stays as an admin has set it.
                 if spec.host_access && !old.host_access {

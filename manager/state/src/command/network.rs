@@ -11,6 +11,8 @@ pub struct NetworkChange {
     pub labels_remove: Vec<String>,
     pub attachable: Option<bool>,
     pub mtu: Option<MtuChoice>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encrypted: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +24,7 @@ pub enum MtuChoice {
 
 impl NetworkChange {
     pub fn applied_to(&self, spec: &NetworkSpec) -> NetworkSpec {
-        let Self { labels_add, labels_remove, attachable, mtu } = self;
+        let Self { labels_add, labels_remove, attachable, mtu, encrypted } = self;
         let mut labels = spec.labels.clone();
         labels_remove.iter().for_each(|key| drop(labels.remove(key)));
         labels.extend(labels_add.clone());
@@ -31,6 +33,7 @@ impl NetworkChange {
             Some(MtuChoice::Automatic) => None,
             Some(MtuChoice::Bytes(mtu)) => Some(*mtu),
         };
-        NetworkSpec { labels, attachable: attachable.unwrap_or(spec.attachable), mtu, ..spec.clone() }
+        let (attachable, encrypted) = (attachable.unwrap_or(spec.attachable), encrypted.or(spec.encrypted));
+        NetworkSpec { labels, attachable, mtu, encrypted, ..spec.clone() }
     }
 }

@@ -29,15 +29,19 @@ pub struct ClusterSettings {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Encryption {
-    /// Whether overlays are encrypted if their users do not say.
+    /// Whether a cluster of level 9 begins encrypted. Without a transport: whether overlays are, if their users do not say.
     pub by_default: bool,
-    /// How long hosts use the keys of their tunnels.
+    /// The time between two turns, for a leader of release 0.4.
     pub key_life: Duration,
 }
 
 impl Encryption {
     /// The shortest key life, which leaves hosts enough time to change to the next keys.
     pub const SHORTEST: Duration = Duration::from_secs(30);
+
+    pub fn of(is_encrypted: bool) -> Self {
+        Self { by_default: is_encrypted, ..Self::default() }
+    }
 
     fn is_default(&self) -> bool {
         *self == Self::default()

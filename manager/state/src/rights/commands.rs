@@ -119,6 +119,8 @@ impl Rights<'_> {
             | Command::RemoveNode { .. }
             | Command::SetLiveness { .. }
             | Command::LeaveCluster { .. }
+            | Command::SetEncrypted { .. }
+            | Command::SwitchToTunnels
             | Command::TurnKeys { .. }
             | Command::ShowNames { .. }
             | Command::LimitHistory { .. }

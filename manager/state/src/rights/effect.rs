@@ -319,7 +319,7 @@ impl Effect<'_> {
     }
 }
 
-/// The first encrypted network starts the rotation of the tunnels' keys, whoever creates it.
+/// In a cluster without a transport, the first network that asks for encryption begins the first turn, whoever creates it.
 fn is_same_cluster(old: Option<&Cluster>, new: Option<&Cluster>) -> bool {
     old == new || old.zip(new).is_some_and(|(old, new)| Cluster { keys: new.keys, ..old.clone() } == *new)
 }

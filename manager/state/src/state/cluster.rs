@@ -1,7 +1,9 @@
 //! What the state records about the cluster as a whole.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{Timestamp, UnlockKey, timeline::Timelines, trust::Trust, tunnel::Turn, views::Views};
+use shoal_common::{
+    Timestamp, UnlockKey, node::Transport, timeline::Timelines, trust::Trust, tunnel::Turn, views::Views,
+};
 
 use crate::command::{CaSecrets, ClusterSettings};
 
@@ -27,6 +29,9 @@ pub struct Cluster {
     /// Those of the present epoch.
     #[serde(default, skip_serializing_if = "Timelines::is_empty")]
     pub timelines: Timelines,
+    /// `None` below level 9, and while the cluster waits to be encrypted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transport: Option<Transport>,
 }
 
 /// A rotation of the CA that is under way.
@@ -45,7 +50,7 @@ impl Cluster {
     pub const MAX_HISTORY: u32 = 100;
 }
 
-/// The current key rotation of all tunnels, and when it began.
+/// The last turn, and when it began.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeyTurn {

@@ -73,7 +73,7 @@ pub(crate) struct Visible {
     pub(crate) managers: Arc<BTreeMap<NodeId, SocketAddr>>,
     /// The hosts that have keys.
     pub(crate) tunnels: Tunnels,
-    /// Networks that hosts encrypt.
+    /// Networks that have the links of turns.
     pub(crate) encrypted: Index<NetworkId>,
     /// The hosts whose data path is broken.
     pub(crate) cut_off: Index<NodeId>,

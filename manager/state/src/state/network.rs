@@ -24,6 +24,10 @@ pub struct Network {
     /// begins when host access is switched on.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_barrier: bool,
+    /// The MTU that an overlay with guests had when its transport changed. Their runtimes' links cannot follow, so it stays
+    /// until the last guest has gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_mtu: Option<shoal_common::Mtu>,
 }
 
 impl Network {

@@ -90,9 +90,9 @@ impl State {
     /// those of the routing mesh.
     pub fn is_unreachable_on(&self, node: &Node, service: ServiceId, networks: &[NetworkAttachment]) -> bool {
         let overlays = networks.iter().filter_map(|it| self.networks.get(&it.network)).filter(|it| it.vni.is_some());
-        let mut encryptions = overlays.map(|network| network.spec.is_encrypted());
-        // The mesh encrypts if one of the overlays does.
-        let mesh = self.publishing.contains(&service).then(|| encryptions.clone().any(|is_encrypted| is_encrypted));
+        let mut encryptions = overlays.map(|network| self.encrypts(network));
+        // Without a transport, the mesh encrypts if one of the overlays does.
+        let mesh = self.publishing.contains(&service).then(|| self.is_encrypted() || encryptions.clone().any(|it| it));
         let is_broken = |is_encrypted| node.data_path.breaks(Transport::of(is_encrypted));
         encryptions.any(is_broken) || mesh.is_some_and(is_broken)
     }

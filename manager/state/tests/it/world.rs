@@ -140,6 +140,7 @@ pub(crate) fn description(hostname: &str) -> NodeDescription {
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),
+        tunnel: None,
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

@@ -183,6 +183,7 @@ pub(crate) fn description(name: &str, control_addr: SocketAddr) -> NodeDescripti
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),
+        tunnel: None,
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),

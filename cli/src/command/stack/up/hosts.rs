@@ -1,9 +1,10 @@
 //! What `up` derives from the cluster's hosts.
 
-use shoal_client::{Client, servers::is_public};
+use shoal_client::Client;
 use shoal_common::{
     NodeId, Platform,
     docker_socket::DockerSocket,
+    net::is_public,
     service::{Constraint, ConstraintKey, Mode},
 };
 use shoal_flags::service::Spec;
@@ -60,8 +61,9 @@ impl Hosts {
         specs.iter().filter(reads).map(warning).collect()
     }
 
-    /// Encrypts the new overlays of a cluster whose hosts talk over the internet. An existing one stays as it is.
-    pub(super) fn encrypt(&self, present: &[pb::NetworkSpec], request: &mut pb::DeployStackRequest) {
+    /// Encrypts the new overlays of a cluster whose hosts talk over the internet, and keeps the existing ones as they are. From
+    /// level 9 on, the managers do that.
+    pub(super) fn encrypt_at_level_8(&self, present: &[pb::NetworkSpec], request: &mut pb::DeployStackRequest) {
         let public = self.0.iter().map(|(_, host)| host).find(|host| host.vtep.parse().is_ok_and(is_public));
         for network in request.networks.iter_mut().filter(|it| it.driver == "overlay" && it.encrypted.is_none()) {
             match (present.iter().find(|it| it.name == network.name), public) {

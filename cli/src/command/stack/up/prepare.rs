@@ -191,7 +191,9 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     selection.restrict(&mut request, &stack, &present);
     let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
     let networks = Vec::from_iter(networks.into_iter().filter_map(|it| it.spec));
-    hosts.encrypt(&networks, &mut request);
+    if !has_rules {
+        hosts.encrypt_at_level_8(&networks, &mut request);
+    }
     ipv6::choose(&stack, &networks, hosts.without_ipv4(), &mut request).iter().for_each(|note| notes.once(note));
     request.project = project.map(|it| pb::Project { notes: notes.digests(!a.services.is_empty()), ..it });
     let builds = Build::all(&stack, &loaded, (&request, &selection.deployed), &hosts)?;

@@ -89,7 +89,8 @@ impl State {
                 self.stop_snapshots();
                 self.stop_notifications();
                 let id = NodeId(self.next_id());
-                self.insert_node(entry, id, Role::Manager, description, "");
+                let description = NodeDescription::clone(description).at_level(self.level);
+                self.insert_node(entry, id, Role::Manager, &description, "");
                 self.change_node(id, |node| node.availability = *availability);
                 id
             }

@@ -1,8 +1,8 @@
 //! Changes a network in place, for a deploy and for `network update`. Such a change alters no address, and re-creates no
-//! link.
+//! link of a container.
 
 use shoal_common::{
-    Invalid, NetworkId,
+    Invalid, Level, NetworkId,
     network::{Driver, NetworkSpec},
 };
 
@@ -11,6 +11,7 @@ use super::{
     listed_users,
 };
 use crate::{
+    apply::Entry,
     command::NetworkChange,
     migration,
     reply::{Did, Outcome, Rejection, Reply},
@@ -22,46 +23,58 @@ const MOVE_USERS: &str = "to keep them running, add a new network with another n
                           'shoal stack rm' do";
 
 impl State {
-    pub(in crate::apply) fn update_network(&mut self, id: NetworkId, change: &NetworkChange) -> Outcome {
+    pub(in crate::apply) fn update_network(&mut self, entry: Entry, id: NetworkId, change: &NetworkChange) -> Outcome {
         let spec = &self.network(id)?.spec;
         if spec.driver.is_default_bridge() {
             return Err(Invalid::because("network", &spec.name, "only the settings of its daemon change it").into());
         }
         let wanted = change.applied_to(spec);
-        self.change_network(id, &wanted).map(|_| Reply::Done)
+        if change.encrypted.is_some() {
+            self.option_encrypted(&wanted, Some(spec))?;
+        }
+        self.change_network(entry, id, &wanted).map(|_| Reply::Done)
     }
 
     /// Gives a network the spec of a deploy. `None`: it has to be removed and created again.
     pub(in crate::apply) fn keep_network(
         &mut self,
+        entry: Entry,
         id: NetworkId,
         wanted: &NetworkSpec,
     ) -> Result<Option<Did>, Rejection> {
         if self.level < migration::CHANGES_NETWORKS {
             return Ok((self.network(id)?.spec == *wanted).then_some(Did::Kept));
         }
-        match self.change_network(id, wanted) {
+        match self.change_network(entry, id, wanted) {
             Err(_) if self.users_of_network(id).next().is_none() || self.is_only_ended_on(id) => Ok(None),
             changed => changed.map(Some),
         }
     }
 
     /// A refusal changes nothing.
-    fn change_network(&mut self, id: NetworkId, wanted: &NetworkSpec) -> Result<Did, Rejection> {
+    fn change_network(&mut self, entry: Entry, id: NetworkId, wanted: &NetworkSpec) -> Result<Did, Rejection> {
         let network = self.network(id)?;
-        let differences = network.differences(wanted);
+        let mut differences = network.differences(wanted);
         if differences.is_empty() {
             return Ok(Did::Kept);
+        }
+        let of_encryption = differences.iter_mut().find(|it| it.kind == Kind::Encrypted);
+        let encrypted = if of_encryption.is_some() { wanted.encrypted } else { network.spec.encrypted };
+        if let Some(difference) = of_encryption.filter(|_| self.level < Level::V0_5) {
+            difference.kind = Kind::Fixed;
         }
         for kind in [Kind::Fixed, Kind::Mtu, Kind::Attachable] {
             self.refuse_change(network, wanted, &Vec::from_iter(differences.iter().filter(|it| it.kind == kind)))?;
         }
         let NetworkSpec { labels, attachable, mtu, ipv6_is_outgoing, .. } = wanted.clone();
         let changed = Network {
-            spec: NetworkSpec { labels, attachable, mtu, ipv6_is_outgoing, ..network.spec.clone() },
+            spec: NetworkSpec { labels, attachable, mtu, ipv6_is_outgoing, encrypted, ..network.spec.clone() },
             ..network.clone()
         };
+        let (before, old) = (self.clone(), network.clone());
+        self.begin_turns(entry, &changed.spec)?;
         self.networks.insert(id, changed);
+        self.keep_mtu_for_guests(&before, &old);
         Ok(Did::Changed)
     }
 
@@ -79,7 +92,7 @@ impl State {
                 let attached = attached.filter(|_| network.spec.driver == Driver::Overlay);
                 (listed_users(attached.chain(self.leases_named(id))), "disconnect or release them first")
             }
-            Kind::Attachable | Kind::Free => return Ok(()),
+            Kind::Attachable | Kind::Encrypted | Kind::Free => return Ok(()),
         };
         let change = Vec::from_iter(these.iter().map(ToString::to_string)).join(" and ");
         match users {

@@ -22,6 +22,8 @@ pub(super) enum Kind {
     /// Nothing stands in its way.
     Free,
     Attachable,
+    /// Fixed below level 9, and free from then on.
+    Encrypted,
     /// The MTU of an overlay.
     Mtu,
     /// The change would renumber workloads, re-create links, change the routes of running programs, or give the network
@@ -83,7 +85,7 @@ impl Network {
         }
         for (kind, field, values) in [
             (Kind::Fixed, "internal", [own.internal, *internal]),
-            (Kind::Fixed, "encrypted", [own.is_encrypted(), wanted.is_encrypted()]),
+            (Kind::Encrypted, "encrypted", [own.asks_for_encryption(), wanted.asks_for_encryption()]),
             (Kind::Fixed, "allow-overlap", [own.allow_overlap, *allow_overlap]),
             (Kind::Free, "IPv6 for egress alone", [own.ipv6_is_outgoing, *ipv6_is_outgoing]),
             (Kind::Attachable, "attachable", [own.attachable, *attachable]),

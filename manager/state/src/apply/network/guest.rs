@@ -88,6 +88,13 @@ impl State {
         let Some(guest) = self.guests.remove(&id) else { return };
         self.guests_by_node.remove(&(guest.node, id));
         self.release_endpoint(id, &guest_holder(&guest.assigned.spec), &guest.assigned.endpoint);
+        let id = guest.assigned.endpoint.network;
+        let is_unneeded =
+            |it: &&crate::state::Network| it.kept_mtu.is_some() && self.guests_of_network(id).next().is_none();
+        if let Some(mut network) = self.networks.get(&id).filter(is_unneeded).cloned() {
+            network.kept_mtu = None;
+            self.networks.insert(id, network);
+        }
         // If the container is still on other networks, its guest on one of them takes over the published ports.
         let is_heir = |other: &&Guest| {
             other.assigned.spec.key.container == guest.assigned.spec.key.container

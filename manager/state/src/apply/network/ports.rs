@@ -244,13 +244,14 @@ impl State {
         })
     }
 
-    /// The ports on which Shoal itself listens on these hosts: for other hosts, for VXLAN, and for tunnels if there are
-    /// any. Publishing the VXLAN port or a tunnel port would break every overlay of the host.
+    /// The ports on which Shoal itself listens on these hosts: for other hosts, for the data path, and for the links of
+    /// turns if there are any. Publishing one of the UDP ports would break every overlay of the host.
     fn own_ports<'a>(&self, nodes: impl Iterator<Item = &'a Node>) -> BTreeMap<PublishedPort, String> {
         let at = |host_port, protocol| PublishedPort { host_ip: None, host_port, container_port: 0, protocol };
         let data_paths = self.cluster.iter().flat_map(|cluster| {
             let vxlan = cluster.settings.data_path_port;
-            let tunnels = cluster.keys.turn.and_next().map(move |turn| turn.port(vxlan));
+            let turns = cluster.keys.turn.and_next().filter(|_| cluster.transport.is_none());
+            let tunnels = turns.map(move |turn| turn.port(vxlan));
             tunnels.chain([vxlan]).map(|port| at(port, Protocol::Udp))
         });
         let control = nodes.map(|node| at(node.description.control_addr.port(), Protocol::Tcp));

@@ -1,0 +1,46 @@
+//! Tries the data path port while the cluster waits to be encrypted ([`shoal_plan::trial`]).
+
+use futures::future::join_all;
+use shoal_common::{Vtep, assignment::Assignment, tunnel::TunnelDuty};
+use shoal_plan::{Ns, trial::address};
+use std::{collections::BTreeSet, time::Duration};
+use tokio::{sync::watch, time::sleep};
+
+use super::send::knock_from;
+use crate::{Host, health::CLOSED_PORT, network::progress::LinkFacts};
+
+const PAUSE: Duration = Duration::from_secs(1);
+/// After this many rounds in a row without an answer, the host reports that it fails. Each report costs an entry of the log.
+const FAILURES: u32 = 3;
+
+/// Keeps [`LinkFacts::passes_trial`] up to date. Never returns.
+pub(crate) async fn run(host: Host, found: watch::Sender<LinkFacts>) {
+    let report = |passes| found.send_if_modified(|it| std::mem::replace(&mut it.passes_trial, passes) != passes);
+    let (mut assignments, mut failures) = (host.assignments(), 0_u32);
+    loop {
+        let hosts = hosts(&assignments.borrow_and_update());
+        let Some(hosts) = hosts else {
+            report(None);
+            failures = 0;
+            if assignments.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+            continue;
+        };
+        failures = if hosts.is_empty() || reaches_one(&host, &hosts).await { 0 } else { failures.saturating_add(1) };
+        if failures == 0 || failures >= FAILURES {
+            report(Some(failures == 0));
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+fn hosts(assignment: &Assignment) -> Option<BTreeSet<Vtep>> {
+    if let TunnelDuty::Trial(hosts) = &assignment.node.as_ref()?.tunnel { Some(hosts.clone()) } else { None }
+}
+
+async fn reaches_one(host: &Host, others: &BTreeSet<Vtep>) -> bool {
+    let Ok(from) = host.kernel().netns(Ns::Trial) else { return false };
+    let knocks = others.iter().map(|other| knock_from(&from, (address(*other), CLOSED_PORT).into()));
+    join_all(Vec::from_iter(knocks)).await.into_iter().any(|answer| answer.unwrap_or(false))
+}
