@@ -3,13 +3,21 @@
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use shoal_common::NodeId;
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    io,
+    net::SocketAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::{
-    Credentials, introduction, peer,
+    Credentials, introduction, line, peer,
     tls::{self, Purpose},
     token::CaDigest,
     turns::Turns,
@@ -90,13 +98,29 @@ async fn connect_for(
     // Raft has only one connection to each member, so it does not queue for a turn to shake hands.
     let turns = (purpose != Purpose::Raft).then(|| credentials.turns.clone());
     let user_agent = introduction::user_agent(&credentials.introduction());
-    channel(addr, expect, limits, turns, user_agent, move || tls::client(&credentials.current(), purpose)).await
+    channel(addr, expect, limits, turns, None, user_agent, move || tls::client(&credentials.current(), purpose)).await
+}
+
+/// A manager's channel to a worker, which opens a line if it cannot be dialled. Also returns whether it has.
+pub async fn connect_worker(
+    addr: SocketAddr,
+    worker: NodeId,
+    credentials: &Credentials,
+    ask: line::Ask,
+) -> Result<(Channel, bool), Error> {
+    let (credentials, has_line) = (credentials.clone(), Arc::new(AtomicBool::new(false)));
+    let lines =
+        line::Connector { switchboard: credentials.switchboard().clone(), ask, has_line: Arc::clone(&has_line) };
+    let (turns, user_agent) = (credentials.turns.clone(), introduction::user_agent(&credentials.introduction()));
+    let config = move || tls::client(&credentials.current(), Purpose::Calls);
+    let connected = channel(addr, Expect::Node(worker), USUAL, Some(turns), Some(lines), user_agent, config).await?;
+    Ok((connected, has_line.load(Ordering::Relaxed)))
 }
 
 /// A channel to whichever machine answers as this node at `addr`, even if that is this host's own node.
 pub async fn connect_at(addr: SocketAddr, node: NodeId, credentials: &Credentials) -> Result<Channel, Error> {
     let (credentials, user_agent) = (credentials.clone(), introduction::user_agent(&credentials.introduction()));
-    channel(addr, Expect::Node(node), USUAL, None, user_agent, move || {
+    channel(addr, Expect::Node(node), USUAL, None, None, user_agent, move || {
         tls::client(&credentials.current(), Purpose::Calls)
     })
     .await
@@ -115,7 +139,7 @@ pub async fn manager_at(addr: SocketAddr, credentials: &Credentials) -> io::Resu
 
 /// The channel from a joining host to a manager whose CA has this digest.
 pub async fn connect_joiner(addr: SocketAddr, ca: CaDigest) -> Result<Channel, Error> {
-    channel(addr, Expect::AnyManager, USUAL, None, "shoal".to_owned(), move || tls::joiner(ca)).await
+    channel(addr, Expect::AnyManager, USUAL, None, None, "shoal".to_owned(), move || tls::joiner(ca)).await
 }
 
 async fn channel<C>(
@@ -123,6 +147,7 @@ async fn channel<C>(
     expect: Expect,
     limits: Limits,
     turns: Option<Turns>,
+    lines: Option<line::Connector>,
     user_agent: String,
     config: C,
 ) -> Result<Channel, Error>
@@ -137,20 +162,24 @@ where
         Expect::AnyManager => peer::MANAGER_NAME.to_owned(),
     });
     let connector = tower::service_fn(move |_| {
-        let (config, name, turns) = (Arc::clone(&config), name.clone(), turns.clone());
+        let (config, name, turns, lines) = (Arc::clone(&config), name.clone(), turns.clone(), lines.clone());
         async move {
             let turn = match &turns {
                 Some(turns) => turns.next(addr).await,
                 None => None,
             };
             let tls = TlsConnector::from(config().map_err(io::Error::other)?);
-            let stream = timeout(REACH_TIMEOUT, TcpStream::connect(addr)).await??;
-            stream.set_nodelay(true)?;
-            #[cfg(target_os = "linux")]
-            if let Some(bytes) = limits.unsent_bytes {
-                socket2::SockRef::from(&stream).set_tcp_notsent_lowat(bytes)?;
-            }
-            let stream = tls.connect(name, stream).await?;
+            let stream = if let Some(lines) = lines {
+                lines.connect(addr, tls, name).await?
+            } else {
+                let stream = timeout(REACH_TIMEOUT, TcpStream::connect(addr)).await??;
+                stream.set_nodelay(true)?;
+                #[cfg(target_os = "linux")]
+                if let Some(bytes) = limits.unsent_bytes {
+                    socket2::SockRef::from(&stream).set_tcp_notsent_lowat(bytes)?;
+                }
+                tls.connect(name, stream).await?
+            };
             if turn.is_some() {
                 // The server finishes its TLS handshake after this client does. Wait for its first data, which shows that it has.
                 stream.get_ref().0.readable().await?;

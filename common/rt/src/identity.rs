@@ -7,6 +7,7 @@ use tokio::sync::watch;
 
 use crate::{
     durable,
+    line::Switchboard,
     peer::{self, PeerIdentity},
     token::CaDigest,
     turns::Turns,
@@ -153,6 +154,7 @@ impl Identity {
 pub struct Credentials {
     identity: watch::Sender<Arc<Identity>>,
     pub(crate) turns: Turns,
+    switchboard: Switchboard,
     /// The address at which this host connects to itself, if that differs from the one that other hosts use.
     pub(crate) itself: watch::Sender<Option<SocketAddr>>,
     introduction: watch::Sender<Introduction>,
@@ -163,6 +165,7 @@ impl Credentials {
         Self {
             identity: watch::Sender::new(Arc::new(identity)),
             turns: Turns::default(),
+            switchboard: Switchboard::default(),
             itself: watch::Sender::default(),
             introduction: watch::Sender::default(),
         }
@@ -176,6 +179,11 @@ impl Credentials {
     /// Changes what this host says about itself on the channels that it opens from now on.
     pub fn introduce(&self, change: impl FnOnce(&mut Introduction)) {
         self.introduction.send_modify(change);
+    }
+
+    /// The lines of the listener that has these credentials.
+    pub fn switchboard(&self) -> &Switchboard {
+        &self.switchboard
     }
 
     pub fn introduction(&self) -> Introduction {

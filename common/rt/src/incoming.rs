@@ -167,10 +167,10 @@ fn start(
     queues: Arc<Queues>,
 ) -> Connections {
     let connections = Connections::default();
-    let all = connections.clone();
+    let (all, lines) = (connections.clone(), credentials.switchboard().opened());
     tokio::spawn(async move {
         tokio::select! {
-            () = accept(listener, credentials.clone(), all.clone(), servers, queues) => {}
+            () = accept(listener, lines, credentials.clone(), all.clone(), servers, queues) => {}
             () = expire(all, credentials) => {}
             () = shutdown.cancelled() => {}
         }
@@ -189,8 +189,10 @@ async fn expire(connections: Connections, credentials: Credentials) {
     }
 }
 
+/// Serves the `lines` that this host has opened like the connections that it accepts.
 async fn accept(
     listener: TcpListener,
+    mut lines: mpsc::Receiver<(TcpStream, SocketAddr)>,
     credentials: Credentials,
     connections: Connections,
     servers: Servers,
@@ -199,7 +201,11 @@ async fn accept(
     let mut identity = credentials.current();
     let mut acceptor = Configs::of(&identity);
     loop {
-        let (stream, addr) = match listener.accept().await {
+        let accepted = tokio::select! {
+            accepted = listener.accept() => accepted,
+            Some(line) = lines.recv() => Ok(line),
+        };
+        let (stream, addr) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
                 // This process is out of descriptors, or a connection was reset in the backlog. The listener itself is
@@ -223,9 +229,11 @@ async fn accept(
         };
         let servers = servers.clone();
         let (connections, handshake) = (connections.clone(), connections.handshake(addr.ip()));
-        let queues = Arc::clone(&queues);
+        let (queues, switchboard) = (Arc::clone(&queues), credentials.switchboard().clone());
         tokio::spawn(async move {
             let _ = stream.set_nodelay(true);
+            let sorted = handshake.cancelled.run_until_cancelled(switchboard.sort(stream)).await;
+            let Some(stream) = sorted.flatten() else { return };
             let shaken = tokio::select! {
                 shaken = queues.shake(&acceptor, stream) => shaken,
                 () = handshake.cancelled.cancelled() => return,

@@ -18,6 +18,7 @@ pub mod identity;
 pub mod incoming;
 pub mod introduction;
 pub mod json;
+pub mod line;
 pub mod middleware;
 pub mod msgpack;
 pub mod not_a_manager;
