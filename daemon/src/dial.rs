@@ -1,4 +1,4 @@
-//! Connections from this host to managers and other nodes.
+//! Connections from this host to managers.
 
 use futures::{
     FutureExt as _, StreamExt as _,
@@ -58,14 +58,18 @@ fn unfinished(attempt: &Option<WeakShared<Attempt>>) -> Option<Shared<Attempt>> 
 }
 
 /// Connects to the first manager that answers. A silent manager does not delay the attempt at the next one.
-pub(super) async fn line(credentials: &Credentials, managers: BTreeMap<NodeId, SocketAddr>) -> Result<Channel, Status> {
+pub(super) async fn any_manager(
+    credentials: &Credentials,
+    managers: BTreeMap<NodeId, SocketAddr>,
+) -> Result<Channel, Status> {
     let mut last = "none is known".to_owned();
     let mut untried = managers.into_iter();
     let mut tried = FuturesUnordered::new();
     loop {
         match untried.next() {
-            Some((node, addr)) => tried
-                .push(async move { line_to(credentials, node, addr).await.map_err(|why| format!("{addr}: {why}")) }),
+            Some((node, addr)) => {
+                tried.push(async move { dial(credentials, node, addr).await.map_err(|why| format!("{addr}: {why}")) })
+            }
             None if tried.is_empty() => {
                 return Err(Status::unavailable(format!("no manager can be reached: {last}")));
             }
@@ -80,7 +84,7 @@ pub(super) async fn line(credentials: &Credentials, managers: BTreeMap<NodeId, S
     }
 }
 
-pub(super) async fn line_to(credentials: &Credentials, node: NodeId, addr: SocketAddr) -> Result<Channel, String> {
+async fn dial(credentials: &Credentials, node: NodeId, addr: SocketAddr) -> Result<Channel, String> {
     let connecting = shoal_rt::connect(addr, Expect::Node(node), credentials);
     match tokio::time::timeout(CONNECT_LIMIT, connecting).await {
         Ok(connected) => connected.map_err(|error| root_cause(&error)),

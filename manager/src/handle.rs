@@ -15,7 +15,7 @@ use std::{
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::{health_reports::HealthReports, lost_hosts::LostHosts, succession::Succession};
+use crate::{health_reports::HealthReports, lines::Lines, lost_hosts::LostHosts, succession::Succession};
 
 /// How long opening the log may take after a host gets a manager's certificate. 0.4 s were measured.
 const OPEN_LOG_TIMEOUT: Duration = Duration::from_secs(3);
@@ -33,6 +33,7 @@ pub struct Manager {
     pub node: NodeId,
     pub consensus: Consensus,
     pub credentials: Credentials,
+    pub lines: Lines,
 }
 
 /// A handle to the manager, if this host is one. Every gRPC service has a handle, so that the server never has to

@@ -18,6 +18,7 @@ mod fixture;
 mod handle;
 mod health_reports;
 pub mod leader;
+mod lines;
 mod lost_hosts;
 pub mod membership;
 mod others;
@@ -35,6 +36,7 @@ mod webhook;
 
 pub use dispatcher::Heard;
 pub use handle::{Fault, Manager, ManagerHandle, NO_CLUSTER, handle};
+pub use lines::Lines;
 pub use lost_hosts::LostHosts;
 pub use shoal_raft::{Heartbeat, Leadership, OpenError, lock::unlock, space::Level};
 pub use shoal_state::Encryption;

@@ -147,6 +147,9 @@ impl Call {
             Call::NodePeersReportServing => (Node, Host),
             Call::NodePeersIdentify => (Member, Host),
 
+            Call::NodeLinesAwaitLineOrders => (Node, Host),
+            Call::NodeLinesOrderLine => (Manager, Host),
+
             Call::NodeProbesResolve => (Manager, Host),
             Call::NodeProbesWitness => (Manager, Host),
             Call::NodeProbesProbe => (Manager, Host),

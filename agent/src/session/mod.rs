@@ -7,6 +7,7 @@ pub(crate) mod departures;
 mod flows;
 mod health_report;
 mod heartbeats;
+mod lines;
 pub(crate) mod managers;
 mod merge;
 mod removal;
@@ -262,11 +263,15 @@ impl Session {
     }
 
     /// Connects to a manager, and shares the client with the rest of the agent. The caller holds a [`ManagerGuard`].
-    async fn connect_for_calls(&self, node: NodeId, addr: SocketAddr) -> Result<DispatcherClient<Channel>, String> {
+    async fn connect_for_calls(
+        &self,
+        node: NodeId,
+        addr: SocketAddr,
+    ) -> Result<(DispatcherClient<Channel>, Channel), String> {
         let channel = connect_session(Purpose::Calls, addr, node, &self.credentials).await.map_err(|it| chain(&it))?;
-        let client = DispatcherClient::new(channel).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
+        let client = DispatcherClient::new(channel.clone()).max_decoding_message_size(MAX_ASSIGNMENT_BYTES);
         self.manager.send_replace(Some(client.clone()));
-        Ok(client)
+        Ok((client, channel))
     }
 
     /// Logs why there is no session. A repeated reason is logged only at debug level.
@@ -311,8 +316,8 @@ impl Session {
         let ((owed, owes), (has_calls, mut calls_begun)) = (watch::channel(Generation(0)), watch::channel(false));
         let arrivals = watch::Sender::<Arrivals>::default();
         let calls = async {
-            let client = match self.connect_for_calls(node, addr).await {
-                Ok(client) => client,
+            let (client, channel) = match self.connect_for_calls(node, addr).await {
+                Ok(connected) => connected,
                 Err(why) => return End::Lost(why),
             };
             self.host.standing().set_manager(node, addr);
@@ -325,6 +330,7 @@ impl Session {
                 end = assignments => end,
                 end = self.confirm_departures(client.clone()) => end,
                 end = self.report(client.clone()) => end,
+                end = self.lines((node, addr), channel) => end,
             }
         };
         // Heartbeats do not wait for the second handshake, except for the first reports of a daemon.

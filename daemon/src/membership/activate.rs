@@ -72,6 +72,7 @@ impl Cluster {
         let server = incoming::server()
             .layer(access::Guard::layer(known))
             .add_service(dispatcher)
+            .add_service(dispatcher::lines::service(self.handle.clone()))
             .add_service(service::service(self.handle.clone()))
             .add_service(shoal_manager::api::for_hosts(self.handle.clone()))
             .add_service(shoal_manager::api::service(self.handle.clone()))

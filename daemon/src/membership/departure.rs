@@ -6,7 +6,7 @@ use shoal_rt::{Credentials, Expect, connect, connect::root_cause};
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use tonic::Status;
 
-use crate::dial::line;
+use crate::dial::any_manager;
 
 /// How long the managers may take to record that a host leaves.
 const DEPART_TIMEOUT: Duration = Duration::from_secs(3);
@@ -28,7 +28,7 @@ pub(super) async fn depart(credentials: &Credentials, agent: &Agent, force: bool
         // Try each manager in turn: one that was just promoted or demoted may not run as a manager, and refuses the call.
         for (node, addr) in agent.managers() {
             let asked = async {
-                let channel = line(credentials, BTreeMap::from([(node, addr)])).await?;
+                let channel = any_manager(credentials, BTreeMap::from([(node, addr)])).await?;
                 DispatcherClient::new(channel).leave(request).await
             };
             match tokio::time::timeout(DEPART_TIMEOUT, asked).await {
@@ -76,7 +76,7 @@ pub(super) async fn withdraw(credentials: &Credentials, agent: &Agent, manager: 
             Some(addr) => {
                 connect(addr, Expect::AnyManager, credentials).await.map_err(|e| Status::unavailable(root_cause(&e)))?
             }
-            None => line(credentials, agent.managers()).await?,
+            None => any_manager(credentials, agent.managers()).await?,
         };
         DispatcherClient::new(channel).leave(GONE).await
     };

@@ -40,7 +40,7 @@ use tonic::{Status, transport::Channel};
 
 use crate::{
     config::Config,
-    dial::{SharedDial, line, line_to},
+    dial::{SharedDial, any_manager},
     membership::{
         joined::{AddressOrigin, Joined, Stage},
         role::remove_dir,
@@ -347,7 +347,7 @@ impl Cluster {
             }
             (active.credentials.clone(), active.agent.managers())
         };
-        self.dial.connect(Box::pin(async move { line(&credentials, managers).await })).await
+        self.dial.connect(Box::pin(async move { any_manager(&credentials, managers).await })).await
     }
 
     /// A warning about this host for `shoal info`, or an empty text.
@@ -396,8 +396,9 @@ impl Cluster {
         self.active.lock().await.as_ref()?.agent.containers()
     }
 
-    /// Connects to another host, with this manager's certificate. Returns `None` if `node` is this host.
-    pub(crate) async fn to_node(&self, node: NodeId) -> Result<Option<Channel>, Status> {
+    /// Connects to another host, with this manager's certificate. Returns `None` if `node` is this host. A call that
+    /// `sends_stream` gets a connection of its own.
+    pub(crate) async fn to_node(&self, node: NodeId, sends_stream: bool) -> Result<Option<Channel>, Status> {
         if self.standing().await.is_some_and(|standing| standing.node == node) {
             return Ok(None);
         }
@@ -405,7 +406,9 @@ impl Cluster {
         let addr = manager.consensus.state().borrow().nodes.get(&node).map(|n| n.description.control_addr);
         let addr = addr.ok_or_else(|| Status::not_found(format!("there is no {node}")))?;
         let why = |why| Status::unavailable(format!("{} cannot be reached at {addr}: {why}", self.node_name(node)));
-        line_to(&manager.credentials, node, addr).await.map(Some).map_err(why)
+        let lines = &manager.lines;
+        let connected = if sends_stream { lines.connect_apart(node).await } else { lines.connect(node).await };
+        connected.map(Some).map_err(why)
     }
 
     /// The name of a node for a message. A host that is not a manager knows only its id.

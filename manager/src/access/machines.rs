@@ -24,7 +24,7 @@ use tokio::{
 };
 use tonic::Status;
 
-use crate::{Manager, ManagerHandle, membership::identify, propose::propose};
+use crate::{Lines, Manager, ManagerHandle, membership::identify, propose::propose};
 
 /// How long the recorded machine may take to answer. One that is down gets little time, because its node has most likely moved.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -78,24 +78,32 @@ impl Machines {
         }
     }
 
-    /// Whether a machine other than the caller is alive as the node, at its recorded address.
+    /// Whether a machine other than the caller is alive as the node, at its recorded address or in its session.
     async fn is_other_alive(&self, manager: &Manager, node: &Node, caller: Machine) -> bool {
         if self.unanswered().get(&node.id).is_some_and(|(of, at)| *of == caller && at.elapsed() < UNANSWERED_FOR) {
             return false;
         }
         // A host gives up a call sooner than the question times out. The question goes on, so that its next call is admitted.
         let (this, credentials, node) = (self.clone(), manager.credentials.clone(), node.clone());
+        let lines = manager.lines.clone();
         let (state, (answer, answered)) = (manager.consensus.state().borrow().clone(), oneshot::channel());
         tasks::detached("the question to a node's recorded address", async move {
-            let _ = answer.send(this.ask_recorded(&credentials, &state, &node, caller).await);
+            let _ = answer.send(this.ask_recorded(&credentials, &lines, &state, &node, caller).await);
         });
         answered.await.unwrap_or(true)
     }
 
-    async fn ask_recorded(&self, credentials: &Credentials, state: &State, node: &Node, caller: Machine) -> bool {
+    async fn ask_recorded(
+        &self,
+        credentials: &Credentials,
+        lines: &Lines,
+        state: &State,
+        node: &Node,
+        caller: Machine,
+    ) -> bool {
         let limit = if node.liveness == Liveness::Down { ANSWER_TIMEOUT_IF_DOWN } else { ANSWER_TIMEOUT };
         let address = node.description.control_addr;
-        let reply = identify::ask(credentials, (node.id, address), limit).await;
+        let reply = identify::ask_node(credentials, lines, node, limit).await;
         let is_alive = match reply {
             Ok(reply) => identify::machine(&reply).is_some_and(|other| other != caller),
             Err(_) => node.id != credentials.current().node && runs_without_daemon(state, node, caller).await,

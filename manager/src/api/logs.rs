@@ -64,7 +64,7 @@ pub(super) async fn service(
     let followed = BTreeSet::from_iter(sources.iter().map(|source| source.task.0));
     let earlier = with_history(manager, history, if counts { sources.clone() } else { Vec::new() }, &request);
     let earlier = earlier.filter(move |line| ready(!followed.contains(&line.task_id)));
-    let hosts = Hosts::new(manager.credentials.clone(), request);
+    let hosts = Hosts::new(manager.lines.clone(), request);
     Ok(each_gap_once(earlier.chain(follow::follow(subject, hosts, manager.consensus.state(), sources, listed)).boxed()))
 }
 
@@ -84,7 +84,7 @@ fn with_history(
         );
         pb::ServiceLogsReply { line: text.into_bytes(), notice: true, missed: true, ..Default::default() }
     });
-    let mut hosts = Hosts::new(manager.credentials.clone(), pb::TaskLogsRequest { follow: false, ..request.clone() });
+    let mut hosts = Hosts::new(manager.lines.clone(), pb::TaskLogsRequest { follow: false, ..request.clone() });
     let sources = history.into_iter().take(MAX_MERGED).rev().chain(running);
     let mut lines = merge::in_order_of_time(sources.map(|source| hosts.lines(source, None)).collect());
     if let Some(count) = request.tail {
@@ -123,7 +123,7 @@ pub(super) fn of_proxies(
 
 fn read(manager: &Manager, subject: Subject, sources: Vec<Source>, request: pb::TaskLogsRequest) -> Lines {
     let is_followed = request.follow;
-    let hosts = Hosts::new(manager.credentials.clone(), request);
+    let hosts = Hosts::new(manager.lines.clone(), request);
     let lines = if is_followed {
         follow::follow(subject, hosts, manager.consensus.state(), sources, BTreeSet::new())
     } else {

@@ -16,6 +16,7 @@ mod images;
 mod ingress;
 mod intake;
 mod leases;
+pub mod lines;
 mod pace;
 mod reports;
 mod route_files;

@@ -8,7 +8,7 @@ use shoal_common::{
 use shoal_control::release::{self, Answers, Comparison, OLD_TASK_TIMEOUT};
 use shoal_diagnosis::trace::url::Url;
 use shoal_proto::pb;
-use shoal_rt::{Channels, Expect, clock, connect::root_cause};
+use shoal_rt::{Channels, clock};
 use shoal_state::{Command, Node, Service, State, Task, TaskChange};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -115,7 +115,7 @@ impl Followed<'_> {
         let routes = checks.iter().cloned().map(Into::into).collect();
         let asked = Instant::now();
         let pb::CheckTaskReply { mut passed, mut statuses } =
-            self.check(state, old, routes, OLD_TASK_TIMEOUT - PROXY_TIMEOUT).await;
+            self.check(old, routes, OLD_TASK_TIMEOUT - PROXY_TIMEOUT).await;
         if passed.is_empty() {
             // The task may still serve, although its host's daemon does not answer.
             let each = checks.iter().map(|check| status_through_another(state, old, check, asked + OLD_TASK_TIMEOUT));
@@ -141,8 +141,7 @@ impl Followed<'_> {
                 .filter(|task| !passed.contains(&task.id))
                 .take(CHECKS_AT_ONCE)
                 .collect();
-            let checks =
-                Vec::from_iter(due.iter().map(|task| self.check(&state, task, routes.clone(), OLD_TASK_TIMEOUT)));
+            let checks = Vec::from_iter(due.iter().map(|task| self.check(task, routes.clone(), OLD_TASK_TIMEOUT)));
             let (replies, mut pause) = (join_all(checks).await, None);
             for (task, reply) in due.iter().zip(replies) {
                 match release::pause_for_lost_page(&service, task, &reply.statuses) {
@@ -163,7 +162,7 @@ impl Followed<'_> {
             let due = release::tasks_to_prove(&service, &state, clock::now()).filter(|task| !asked.contains(&task.id));
             let due = Vec::from_iter(due.take(CHECKS_AT_ONCE));
             asked.extend(due.iter().map(|task| task.id));
-            let checks = Vec::from_iter(due.iter().map(|task| self.check(&state, task, Vec::new(), CHECK_TIMEOUT)));
+            let checks = Vec::from_iter(due.iter().map(|task| self.check(task, Vec::new(), CHECK_TIMEOUT)));
             let results = join_all(checks).await;
             // A task that has ended meanwhile proves nothing.
             let Some((after, _)) = self.now() else { return };
@@ -178,16 +177,10 @@ impl Followed<'_> {
     }
 
     /// The results of `CheckTask`. There are none if the host does not answer.
-    async fn check(
-        self,
-        state: &State,
-        task: &Task,
-        routes: Vec<pb::RouteCheck>,
-        limit: Duration,
-    ) -> pb::CheckTaskReply {
+    async fn check(self, task: &Task, routes: Vec<pb::RouteCheck>, limit: Duration) -> pb::CheckTaskReply {
         let Some(node) = task.node else { return pb::CheckTaskReply::default() };
         let request = pb::CheckTaskRequest { task: task.id.0, routes };
-        let call = async { answer(connect(self.manager, state, node).await?.check_task(request)).await };
+        let call = async { answer(connect(self.manager, node).await?.check_task(request)).await };
         let reply = within(limit, call).await;
         reply.inspect_err(|why| tracing::info!(task = %task.id, "cannot check a task: {why}")).unwrap_or_default()
     }
@@ -216,10 +209,8 @@ impl Followed<'_> {
 
     /// The connection stays, because a busy host would not finish a handshake for each sample in time.
     async fn samples(self, channels: &Channels, node: &Node) -> Vec<pb::AnswerSample> {
-        let (id, addr, credentials) = (node.id, node.description.control_addr, self.manager.credentials.clone());
-        let connecting = channels.get(id, addr, || async move {
-            shoal_rt::connect(addr, Expect::Node(id), &credentials).await.map_err(|error| root_cause(&error))
-        });
+        let (id, addr, lines) = (node.id, node.description.control_addr, self.manager.lines.clone());
+        let connecting = channels.get(id, addr, || async move { lines.connect(id).await });
         let request = pb::SampleAnswersRequest { service: self.key.0.0 };
         let call = async { answer(Probes::new(connecting.await?).sample_answers(request)).await };
         let reply = within(SAMPLE_TIMEOUT, call).await;

@@ -129,7 +129,8 @@ pub async fn open(
     shoal_raft::migrate(raft_dir, owner.clone()).await?;
     let settings = Settings { stands_from: seen, heartbeat, ..Settings::new(owner, raft_dir.to_owned()) };
     let consensus = Consensus::open(settings, Arc::new(ByCertificate(credentials.clone()))).await?;
-    Ok(Manager { node, consensus, credentials })
+    let lines = crate::Lines::new(credentials.clone(), consensus.state());
+    Ok(Manager { node, consensus, credentials, lines })
 }
 
 /// Creates the CA, the log and its first entries in a directory without a log. Files that remain after a failure are

@@ -3,6 +3,7 @@
 use shoal_common::{
     LogIndex, NodeId,
     machine::Machine,
+    node::Role,
     timeline::{Position, Timeline},
 };
 use shoal_proto::pb::{IdentifyReply, IdentifyRequest, node_peers_client::NodePeersClient};
@@ -10,10 +11,12 @@ use shoal_rt::{
     Credentials,
     connect::{connect_at, root_cause},
 };
+use shoal_state::Node;
 use std::{net::SocketAddr, time::Duration};
 use tokio::time::timeout;
+use tonic::transport::Channel;
 
-use crate::Manager;
+use crate::{Lines, Manager};
 
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -23,9 +26,28 @@ pub(crate) async fn ask(
     (node, address): (NodeId, SocketAddr),
     limit: Duration,
 ) -> Result<IdentifyReply, String> {
+    identify(async { connect_at(address, node, credentials).await.map_err(|error| root_cause(&error)) }, limit).await
+}
+
+/// Asks the machine at the node's recorded address. If a worker cannot be dialled, the machine that has its session answers.
+pub(crate) async fn ask_node(
+    credentials: &Credentials,
+    lines: &Lines,
+    node: &Node,
+    limit: Duration,
+) -> Result<IdentifyReply, String> {
+    if node.role == Role::Worker && node.id != credentials.current().node {
+        return identify(lines.connect(node.id), limit).await;
+    }
+    ask(credentials, (node.id, node.description.control_addr), limit).await
+}
+
+async fn identify(
+    connecting: impl Future<Output = Result<Channel, String>>,
+    limit: Duration,
+) -> Result<IdentifyReply, String> {
     let asked = async {
-        let channel = connect_at(address, node, credentials).await.map_err(|error| root_cause(&error))?;
-        let reply = NodePeersClient::new(channel).identify(IdentifyRequest {}).await;
+        let reply = NodePeersClient::new(connecting.await?).identify(IdentifyRequest {}).await;
         reply.map(tonic::Response::into_inner).map_err(|status| status.message().to_owned())
     };
     timeout(limit, asked).await.unwrap_or_else(|_| Err(format!("no answer within {limit:?}")))

@@ -91,7 +91,7 @@ async fn probe(manager: &Manager, state: &State, nodes: &BTreeSet<NodeId>) -> Re
         [target(at.port().into(), false), target(CLOSED_PORT, true)]
     });
     let request = pb::ProbeRequest { workload: 0, targets: targets.collect() };
-    let asked = async { answer(connect(manager, state, manager.node).await?.probe(request)).await };
+    let asked = async { answer(connect(manager, manager.node).await?.probe(request)).await };
     let results = within(PROBE_TIMEOUT, asked).await?.results;
     let judged = Vec::from_iter(
         nodes.iter().zip(results.as_chunks().0).map(|(node, pair)| judge(manager, state, node.id, pair)),
@@ -102,7 +102,7 @@ async fn probe(manager: &Manager, state: &State, nodes: &BTreeSet<NodeId>) -> Re
 async fn judge(manager: &Manager, state: &State, node: NodeId, [own, other]: &[pb::ProbeResult; 2]) -> Answer {
     let is_on = other.largest_bytes > 0 || matches!(other.outcome(), Outcome::Answered | Outcome::Refused);
     match own.outcome() {
-        Outcome::Answered => match within(HANDSHAKE_TIMEOUT, connect(manager, state, node)).await {
+        Outcome::Answered => match within(HANDSHAKE_TIMEOUT, connect(manager, node)).await {
             Ok(_) => other_history(manager, state, node).await.map_or(Answer::Handshake, Answer::OtherHistory),
             // These are the names of rustls, whose errors reach this place only as text.
             Err(why) if why.contains("UnknownIssuer") || why.contains("UnknownCA") || why.contains("BadSignature") => {

@@ -119,15 +119,14 @@ pub(super) async fn take(
 /// Asks hosts that have sent no health report whether they have a session.
 async fn without_session(manager: &Manager, nodes: impl Iterator<Item = &Node>) -> BTreeMap<NodeId, String> {
     let can_say = |node: &&Node| node.description.level >= shoal_common::Level::OLDEST && node.machine().is_some();
-    let ask = |node: &Node| {
-        let to = (node.id, node.description.control_addr);
-        async move {
-            let why = match identify::ask(&manager.credentials, to, HOST_TIMEOUT).await {
-                Ok(reply) => text::cut(reply.no_session, REASON_MAX_BYTES),
-                Err(why) => format!("it has sent no report, and a call to {} fails: {why}", to.1),
-            };
-            (!why.is_empty()).then_some((to.0, why))
-        }
+    let asked = Vec::from_iter(nodes.filter(can_say).take(MAX_ASKED).map(|node| why_no_session(manager, node)));
+    join_all(asked).await.into_iter().flatten().collect()
+}
+
+async fn why_no_session(manager: &Manager, node: &Node) -> Option<(NodeId, String)> {
+    let why = match identify::ask_node(&manager.credentials, &manager.lines, node, HOST_TIMEOUT).await {
+        Ok(reply) => text::cut(reply.no_session, REASON_MAX_BYTES),
+        Err(why) => format!("it has sent no report, and a call to {} fails: {why}", node.description.control_addr),
     };
-    join_all(Vec::from_iter(nodes.filter(can_say).take(MAX_ASKED).map(ask))).await.into_iter().flatten().collect()
+    (!why.is_empty()).then_some((node.id, why))
 }

@@ -5,7 +5,6 @@ use shoal_diagnosis::trace::{
     Destination, End, Evidence, Route, Target, Verdict, judge, name, through_host_access, through_own_host,
 };
 use shoal_proto::pb;
-use shoal_state::State;
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::oneshot;
 use tonic::Streaming;
@@ -38,7 +37,7 @@ pub(super) async fn trace(
         None => End::find(state, rights, &asked.from, caller.node)?,
     };
     let mut shown = pb::TraceReply { from: from.to_string(), to: asked.to, ..Default::default() };
-    let mut source = match within(HOST_TIMEOUT, connect(manager, state, from.node)).await {
+    let mut source = match within(HOST_TIMEOUT, connect(manager, from.node)).await {
         Ok(source) => source,
         Err(why) => return Ok(Verdict::silent_source(&from, &why).reply(shown)),
     };
@@ -78,19 +77,19 @@ pub(super) async fn trace(
             if route.leaves_cluster() {
                 route.from.may_send_anywhere(rights)?;
             }
-            judge(&route, &gather(manager, state, &route, source).await)
+            judge(&route, &gather(manager, &route, source).await)
         }
         Err(verdict) => verdict,
     };
     Ok(verdict.after(hops).reply(shown))
 }
 
-async fn gather(manager: &Manager, state: &State, route: &Route, mut source: Probes) -> Evidence {
+async fn gather(manager: &Manager, route: &Route, mut source: Probes) -> Evidence {
     let first_port = rand::random_range(PORT_BLOCKS) * 32;
     let known = &source;
     let opening = route.nodes().into_iter().map(|node| async move {
         let opened = async {
-            let host = if node == route.from.node { known.clone() } else { connect(manager, state, node).await? };
+            let host = if node == route.from.node { known.clone() } else { connect(manager, node).await? };
             PacketCapture::open(host, route.capture_request(node, first_port)).await
         };
         (node, within(HOST_TIMEOUT, opened).await)
@@ -98,7 +97,7 @@ async fn gather(manager: &Manager, state: &State, route: &Route, mut source: Pro
     let captures = join_all(opening.collect::<Vec<_>>()).await;
     let request = route.probe_request(first_port);
     let (results, mesh_results) =
-        tokio::join!(within(SOURCE_TIMEOUT, answer(source.probe(request))), probe_mesh(manager, state, route));
+        tokio::join!(within(SOURCE_TIMEOUT, answer(source.probe(request))), probe_mesh(manager, route));
     let results = results.map(|reply| reply.results);
     let reports = captures
         .into_iter()
@@ -108,9 +107,9 @@ async fn gather(manager: &Manager, state: &State, route: &Route, mut source: Pro
 }
 
 /// Measures the packet sizes that pass between the ingress node and the hosts of the backends.
-async fn probe_mesh(manager: &Manager, state: &State, route: &Route) -> Vec<pb::ProbeResult> {
+async fn probe_mesh(manager: &Manager, route: &Route) -> Vec<pb::ProbeResult> {
     let Some((ingress, request)) = route.mesh_probe_request() else { return Vec::new() };
-    let asked = async { answer(connect(manager, state, ingress).await?.probe(request)).await };
+    let asked = async { answer(connect(manager, ingress).await?.probe(request)).await };
     within(HOST_TIMEOUT, asked).await.map(|reply| reply.results).unwrap_or_default()
 }
 

@@ -35,7 +35,7 @@ async fn gather(manager: &Manager, state: &State, nodes: &[NodeId], service: &st
     let ask = |node: &NodeId| {
         let (node, request) = (*node, pb::GetUsageRequest { service: service.to_owned(), ..Default::default() });
         within(HOST_TIMEOUT, async move {
-            let mut host = connect(manager, state, node).await?.max_decoding_message_size(MAX_MESSAGE_BYTES);
+            let mut host = connect(manager, node).await?.max_decoding_message_size(MAX_MESSAGE_BYTES);
             answer(host.get_host_usage(request)).await
         })
     };

@@ -8,11 +8,11 @@ use futures::{
 };
 use shoal_common::NodeId;
 use shoal_proto::pb::{self, node_logs_client::NodeLogsClient};
-use shoal_rt::{Credentials, Expect, connect, connect::root_cause};
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 use tonic::{Code, Status, Streaming, transport::Channel};
 
 use super::subject::Source;
+use crate::Lines;
 
 /// How long a connected host may take to begin its answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,7 +26,7 @@ type Connecting = Shared<BoxFuture<'static, Result<Channel, String>>>;
 
 /// The hosts with logs, and what to request from them.
 pub(super) struct Hosts {
-    credentials: Credentials,
+    connector: Lines,
     /// The request to each host, apart from its task.
     request: pb::TaskLogsRequest,
     /// The newest connection to each host, and its number of streams.
@@ -34,8 +34,8 @@ pub(super) struct Hosts {
 }
 
 impl Hosts {
-    pub(super) fn new(credentials: Credentials, request: pb::TaskLogsRequest) -> Self {
-        Self { credentials, request, connections: BTreeMap::new() }
+    pub(super) fn new(connector: Lines, request: pb::TaskLogsRequest) -> Self {
+        Self { connector, request, connections: BTreeMap::new() }
     }
 
     /// The lines of the task, oldest first; with `heard`, only those after that time. The host is asked when the stream
@@ -86,12 +86,9 @@ impl Hosts {
             *streams += 1;
             return connecting.clone();
         }
-        let credentials = self.credentials.clone();
-        let connecting = async move {
-            connect(addr, Expect::Node(node), &credentials)
-                .await
-                .map_err(|e| format!("cannot reach {addr}: {}", root_cause(&e)))
-        };
+        let connector = self.connector.clone();
+        let connecting =
+            async move { connector.connect(node).await.map_err(|why| format!("cannot reach {addr}: {why}")) };
         let connecting = connecting.boxed().shared();
         self.connections.insert(node, (1, connecting.clone()));
         connecting

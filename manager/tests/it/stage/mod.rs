@@ -57,7 +57,7 @@ impl Stage {
         };
         let mut founded = bootstrap::found(dir.path(), founding, Default::default()).await.unwrap();
         if level < Level::KNOWN {
-            let Manager { node, consensus, credentials } = founded.manager;
+            let Manager { node, consensus, credentials, .. } = founded.manager;
             let mut state = State::clone(&consensus.read().await.unwrap());
             consensus.shutdown().await;
             drop(consensus);
@@ -93,6 +93,7 @@ impl Stage {
             .add_service(handles.raft_service())
             .add_service(service::service(handles.clone()))
             .add_service(api::for_hosts(handles.clone()))
+            .add_service(dispatcher::lines::service(handles.clone()))
             .add_service(dispatcher::service(handles.clone(), heard.clone(), &tasks))
             .serve_with_incoming_shutdown(incoming, shutdown.clone().cancelled_owned());
         tokio::spawn(server);
