@@ -2,12 +2,9 @@
 //! none of the host's links.
 
 use anyhow::Context;
-use shoal_common::{Invalid, NodeId, node::NodeDescription};
+use shoal_common::{Invalid, node::NodeDescription};
 use shoal_rt::incoming;
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
-};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use tokio::net::TcpListener;
 use tonic::Status;
 
@@ -152,29 +149,9 @@ impl Cluster {
         ))
     }
 
-    /// Warns if this host's packets to a manager leave by another network than the one of its advertised address. A
-    /// provider may drop them there, because of their foreign source.
-    pub(super) async fn warning_of_route(
-        &self,
-        description: &NodeDescription,
-        origin: AddressOrigin,
-        managers: &BTreeMap<NodeId, SocketAddr>,
-    ) -> Option<String> {
-        let (advertised, local) = (description.vtep, origin.local.unwrap_or(description.vtep));
-        for manager in managers.values().map(SocketAddr::ip).filter(|ip| *ip != advertised && !ip.is_loopback()) {
-            let Ok(source) = self.source_towards(manager).await else { continue };
-            // Another machine may have an address of this host, and the join then fails for that reason.
-            let is_elsewhere = source != local && source != manager;
-            if is_elsewhere && !description.underlay.iter().any(|net| net.contains(&source) && net.contains(&local)) {
-                return Some(format!(
-                    "this host advertises {advertised}, but its route to the manager at {manager} has the source {source}. \
-                     Overlays and published ports fail if that network drops packets from {local}. All hosts should \
-                     advertise addresses of one network: set advertise-addr in the configuration of this host (to {source}) \
-                     or of that manager, and restart its daemon"
-                ));
-            }
-        }
-        None
+    /// Whether this host has a route to a manager's advertised address, and does not have that address itself.
+    pub(super) async fn is_elsewhere(&self, manager: IpAddr) -> bool {
+        self.source_towards(manager).await.is_ok_and(|source| source != manager && !source.is_loopback())
     }
 
     /// The lasting address from which this host reaches `other`.

@@ -2,13 +2,13 @@
 
 use shoal_common::{
     machine::join_key,
-    node::{Availability, NodeDescription, Role},
+    node::{Availability, Role},
 };
 use shoal_manager::{Leadership, ca};
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
 use shoal_rt::{Credentials, Identity, JoinToken, connect::root_cause, tls::WrongPeer, token::CaDigest};
-use std::net::IpAddr;
-use tonic::Status;
+use std::net::SocketAddr;
+use tonic::{Code, Status, transport::Channel};
 
 use super::{
     Cluster, JOIN_TIMEOUT, REACHED_TIMEOUT, SESSION_TIMEOUT,
@@ -48,8 +48,16 @@ impl Cluster {
             )
         })?;
         let manager = resolve(remote).await?;
-        let (control_addr, origin) = self.control_addr(advertise_addr, Some(manager)).await?;
+        let mut chosen = self.control_addr(advertise_addr, Some(manager)).await?;
         let listener = self.listen()?;
+        let (mut authority, addresses) = in_time(remote, manager, greet(remote, manager, token)).await?;
+        self.host.standing().set_seen_from(addresses.seen_from.parse().ok());
+        if let Ok(advertised) = addresses.manager_addr.parse::<SocketAddr>()
+            && self.is_elsewhere(advertised.ip()).await
+        {
+            chosen = self.control_addr(advertise_addr, Some(advertised)).await?;
+        }
+        let (control_addr, origin) = chosen;
         let description = self.describe(control_addr, origin).await.map_err(failed)?;
         let (key, signing_request_der) = joining::key(&self.config.joining(), token, control_addr).map_err(failed)?;
         let join_key = join_key(&ca::public_key_sha256(&signing_request_der).map_err(failed)?);
@@ -59,26 +67,9 @@ impl Cluster {
             description: Some(description.clone().into()),
             availability: pb::Availability::from(wanted).into(),
         };
-        // Name the remote host: its message may say "this host" and mean itself.
-        let refuses = |status: Status| Status::new(status.code(), format!("{remote} refuses: {}", status.message()));
-        let asked = async {
-            let channel = shoal_rt::connect::connect_joiner(manager, token.ca).await.map_err(|e| {
-                Status::unavailable(match WrongPeer::in_error(&e) {
-                    Some(wrong) => format!("{remote} is not a manager of the token's cluster: {wrong}"),
-                    None => format!("cannot reach a manager at {}: {}", understood(remote, manager), root_cause(&e)),
-                })
-            })?;
-            CertificateAuthorityClient::new(channel).join(request).await.map_err(refuses)
-        };
-        let reply = tokio::time::timeout(JOIN_TIMEOUT, asked)
-            .await
-            .map_err(|_| {
-                Status::deadline_exceeded(format!(
-                    "{} did not answer within {JOIN_TIMEOUT:?}",
-                    understood(remote, manager)
-                ))
-            })??
-            .into_inner();
+        let asked = async { authority.join(request).await.map_err(|status| refusal(remote, &status)) };
+        let reply = in_time(remote, manager, asked).await?.into_inner();
+        self.host.standing().set_seen_from(reply.seen_from.parse().ok());
 
         let managers = shoal_proto::convert::managers(&reply.managers)
             .map_err(|e| Status::internal(format!("cannot parse the answer of {remote}: {e}")))?;
@@ -102,8 +93,6 @@ impl Cluster {
         joined.store(&self.config.joined()).map_err(failed)?;
         identity.store(&self.config.identity()).map_err(failed)?;
         let joined = self.entered(joined).map_err(failed)?;
-        let mut warnings = Vec::from_iter(hidden_by_router(&description, &reply.seen_from));
-        warnings.extend(self.warning_of_route(&description, origin, &joined.managers).await);
         let (node, role) = (identity.node, identity.role);
         let present = self.activate(Credentials::new(identity), joined, description, listener, None);
         if let Err(why) = self.works(&present, role).await {
@@ -122,6 +111,7 @@ impl Cluster {
             *active = Some(present);
         }
         drop(active);
+        let mut warnings = Vec::new();
         if role == Role::Manager && !self.awaits_group(move |group| group.voters.contains(&node)).await {
             warnings
                 .push("this manager is still fetching the log, and does not vote yet: see 'shoal node ls'".to_owned());
@@ -170,16 +160,39 @@ impl Cluster {
     }
 }
 
-/// Returns a warning if the manager has seen an address that this host neither has nor advertises, which suggests NAT.
-/// The join is not refused, because the request may have passed a load balancer.
-fn hidden_by_router(description: &NodeDescription, seen_from: &str) -> Option<String> {
-    let NodeDescription { vtep, own, underlay, .. } = description;
-    // A connection may come from a temporary IPv6 address, which the description does not list.
-    let is_own = |ip: &IpAddr| own.contains(ip) || (ip.is_ipv6() && underlay.iter().any(|net| net.contains(ip)));
-    let seen = seen_from.parse().ok().filter(|seen: &IpAddr| seen != vtep && !seen.is_loopback() && !is_own(seen))?;
-    Some(format!(
-        "this host advertises {vtep}, but the manager sees it as {seen}; hosts accept overlays and published ports only from \
-         advertised addresses. If a router translates this one, run 'shoal leave', remove the node with \
-         'shoal node rm' on a manager, and join with --advertise-addr {seen}"
-    ))
+/// Limits the time that a manager has for a step of a join.
+async fn in_time<T>(
+    remote: &str,
+    manager: SocketAddr,
+    step: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Status> {
+    let late = || format!("{} did not answer within {JOIN_TIMEOUT:?}", understood(remote, manager));
+    tokio::time::timeout(JOIN_TIMEOUT, step).await.unwrap_or_else(|_| Err(Status::deadline_exceeded(late())))
+}
+
+/// Connects to the manager, and asks which address it advertises and from which one it sees this host. That joins nothing.
+async fn greet(
+    remote: &str,
+    manager: SocketAddr,
+    token: &JoinToken,
+) -> Result<(CertificateAuthorityClient<Channel>, pb::Certificate), Status> {
+    let channel = shoal_rt::connect::connect_joiner(manager, token.ca).await.map_err(|e| {
+        Status::unavailable(match WrongPeer::in_error(&e) {
+            Some(wrong) => format!("{remote} is not a manager of the token's cluster: {wrong}"),
+            None => format!("cannot reach a manager at {}: {}", understood(remote, manager), root_cause(&e)),
+        })
+    })?;
+    let mut authority = CertificateAuthorityClient::new(channel);
+    let answer = authority.join(pb::JoinRequest { secret: token.secret.clone(), ..Default::default() }).await;
+    match answer {
+        Ok(addresses) => Ok((authority, addresses.into_inner())),
+        // A manager of 0.4 misses the description.
+        Err(status) if status.code() == Code::InvalidArgument => Ok((authority, pb::Certificate::default())),
+        Err(status) => Err(refusal(remote, &status)),
+    }
+}
+
+/// Names the remote host, because its message may say "this host" and mean itself.
+fn refusal(remote: &str, status: &Status) -> Status {
+    Status::new(status.code(), format!("{remote} refuses: {}", status.message()))
 }

@@ -45,7 +45,7 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
         let refused = join("w1", &["--advertise-addr", "198.51.100.110"])?;
         ensure!(!refused.status.success() && refused.stderr.contains("cannot connect back to the host"), "{refused}");
         let said = join("w1", &[])?;
-        ensure!(said.status.success() && said.stderr.contains(&format!("--advertise-addr {W1}")), "{said}");
+        ensure!(said.status.success() && !said.stderr.contains("--advertise-addr"), "{said}");
         lab.shoal("w1", ["leave"])?.success()?;
         for said in [join("w1", &["--advertise-addr", W1])?, join("w2", &[])?] {
             ensure!(said.status.success() && !said.stderr.contains("warning"), "{said}");

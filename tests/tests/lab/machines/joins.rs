@@ -50,7 +50,10 @@ fn with_a_private_link(lab: &Lab) -> anyhow::Result<()> {
     let said = warnings(run(lab, "m1", "init")?)?;
     ensure!(said.contains(&format!("advertises {M1}, but it also has 10.0.200.11 on private.")), "{said}");
     let said = warnings(join("")?)?;
-    ensure!(said.contains(&format!("route to the manager at {M1} has the source {W1}")), "{said}");
+    ensure!(!said.contains("warning"), "{said}");
+    // It has joined over the private link, but the manager advertises the other one.
+    let node = shoal(lab, "m1", "node inspect w1")?;
+    ensure!(node.contains(&format!("\"Addr\": \"{W1}\"")), "{node}");
     end_cluster()?;
 
     let said = run(lab, "m1", "init --advertise-addr eth7")?.failure(2)?;
