@@ -4,6 +4,7 @@
 
 mod access;
 mod divergence;
+mod lines;
 mod one_manager;
 mod raise;
 mod stage;

@@ -29,6 +29,7 @@ mod ingress;
 mod ipv6;
 mod leases;
 mod limits;
+mod lines;
 mod logs;
 mod machines;
 mod marks;
