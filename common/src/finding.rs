@@ -92,7 +92,8 @@ codes! {
          HOST's firewall";
     ControlPortBlocked: Error,
         "A host is on, and no TCP connection passes between its daemon and the managers. Its containers still run.",
-        "let TCP port 2377 pass between HOST and the managers, in both directions, in every firewall and security group";
+        "check that the daemon of HOST runs, and let it reach TCP port 2377 of the managers in every firewall and security \
+         group; a manager needs that port open itself";
     EvenManagers: Warning,
         "The cluster has an even number of managers. It survives no more failures than with one fewer, and has one more \
          manager that can fail.",

@@ -3,7 +3,7 @@
 use shoal_common::{NodeId, machine::Machine};
 use shoal_rt::durable;
 use std::{
-    net::{IpAddr, SocketAddr},
+    net::SocketAddr,
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -23,15 +23,14 @@ pub struct Standing {
     manager: watch::Sender<Option<(NodeId, SocketAddr)>>,
     /// Since when there has been no session, and the last reason.
     gap: watch::Sender<Option<(Instant, String)>>,
-    seen_from: watch::Sender<Option<IpAddr>>,
 }
 
 impl Standing {
     pub(super) fn open(data_dir: &Path) -> Self {
         let file = data_dir.join(FILE);
         let copied_in = std::fs::read_to_string(&file).ok().and_then(|text| text.trim().parse().ok());
-        let (machine, copies, manager, gap, seen_from) = Default::default();
-        Self { file, copied_in: watch::Sender::new(copied_in), machine, copies, manager, gap, seen_from }
+        let (machine, copies, manager, gap) = Default::default();
+        Self { file, copied_in: watch::Sender::new(copied_in), machine, copies, manager, gap }
     }
 
     /// Call this when an agent starts.
@@ -84,16 +83,6 @@ impl Standing {
     /// The manager that this host has a session with.
     pub(crate) fn manager(&self) -> Option<(NodeId, SocketAddr)> {
         self.manager.borrow().filter(|_| self.gap.borrow().is_none())
-    }
-
-    /// The source address with which a manager has last seen this host, at a join or at the start of a session. Managers of 0.4
-    /// do not say it in a session.
-    pub fn seen_from(&self) -> watch::Receiver<Option<IpAddr>> {
-        self.seen_from.subscribe()
-    }
-
-    pub fn set_seen_from(&self, address: Option<IpAddr>) {
-        self.seen_from.send_if_modified(|known| std::mem::replace(known, address) != address);
     }
 
     /// `None` says that a session has begun.

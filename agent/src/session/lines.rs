@@ -39,13 +39,8 @@ impl Session {
                 reply = replies.message(), if opening.len() < AT_ONCE => reply?,
                 Some(()) = opening.next() => continue,
             };
-            let Some(pb::AwaitLineOrdersReply { seen_from, order }) = reply else { return Ok(()) };
-            if let Ok(address) = seen_from.parse() {
-                self.host.standing().set_seen_from(Some(address));
-            }
-            if let Some(order) = order {
-                opening.push(self.open_line(manager, order));
-            }
+            let Some(order) = reply else { return Ok(()) };
+            opening.push(self.open_line(manager, order));
         }
     }
 

@@ -51,7 +51,6 @@ impl Cluster {
         let mut chosen = self.control_addr(advertise_addr, Some(manager)).await?;
         let listener = self.listen()?;
         let (mut authority, addresses) = in_time(remote, manager, greet(remote, manager, token)).await?;
-        self.host.standing().set_seen_from(addresses.seen_from.parse().ok());
         if let Ok(advertised) = addresses.manager_addr.parse::<SocketAddr>()
             && self.is_elsewhere(advertised.ip()).await
         {
@@ -69,7 +68,6 @@ impl Cluster {
         };
         let asked = async { authority.join(request).await.map_err(|status| refusal(remote, &status)) };
         let reply = in_time(remote, manager, asked).await?.into_inner();
-        self.host.standing().set_seen_from(reply.seen_from.parse().ok());
 
         let managers = shoal_proto::convert::managers(&reply.managers)
             .map_err(|e| Status::internal(format!("cannot parse the answer of {remote}: {e}")))?;
@@ -170,7 +168,7 @@ async fn in_time<T>(
     tokio::time::timeout(JOIN_TIMEOUT, step).await.unwrap_or_else(|_| Err(Status::deadline_exceeded(late())))
 }
 
-/// Connects to the manager, and asks which address it advertises and from which one it sees this host. That joins nothing.
+/// Connects to the manager, and asks which address it advertises. That joins nothing.
 async fn greet(
     remote: &str,
     manager: SocketAddr,

@@ -39,9 +39,12 @@ pub(crate) fn findings(it: &ClusterSnapshot, node: &Node) -> Vec<pb::Finding> {
         Some(Answer::OtherHistory(other)) => {
             Some((Code::ClusterSplit, format!("it follows the manager at {}, which has another history", other.ip())))
         }
-        Some(Answer::OnlyElsewhere) => {
-            Some((Code::ControlPortBlocked, format!("it is on, and packets to {at} are dropped")))
-        }
+        Some(Answer::OnlyElsewhere) => Some((
+            Code::ControlPortBlocked,
+            format!(
+                "it is on, but has no session, and packets to {at} are dropped: its daemon is stopped, or reaches no manager"
+            ),
+        )),
         Some(Answer::Handshake) => {
             let why = it.without_session.get(&node.id).map(|why| format!(" ({why})")).unwrap_or_default();
             is_down.then(|| (Code::ControlPortBlocked, format!("its daemon runs, and reaches no manager{why}")))

@@ -87,12 +87,11 @@ impl CertificateAuthority for Authority {
         let from = peer::address(&request)?;
         let r = request.into_inner();
         self.role(&manager, from.ip(), &r.secret).await?;
-        let seen_from = from.ip().to_canonical().to_string();
         let Some(description) = r.description else {
             let state = manager.consensus.state().borrow().clone();
             let own = state.nodes.get(&manager.node).map(|own| own.description.control_addr.to_string());
             let manager_addr = own.unwrap_or_default();
-            return Ok(Response::new(pb::Certificate { seen_from, manager_addr, ..Default::default() }));
+            return Ok(Response::new(pb::Certificate { manager_addr, ..Default::default() }));
         };
         let description: NodeDescription = description.try_into().map_err(refused)?;
         let availability =
@@ -125,7 +124,7 @@ impl CertificateAuthority for Authority {
         let state = manager.consensus.read().await.map_err(refused)?;
         // A host that repeats its join gets the node's present role, whatever the token says.
         let mut granted = granted(&manager, &state, node, &r.signing_request_der)?;
-        granted.get_mut().seen_from = seen_from;
+        granted.get_mut().seen_from = from.ip().to_canonical().to_string();
         tracing::info!(%from, %node, hostname, token = %role, "a host has joined");
         Ok(granted)
     }

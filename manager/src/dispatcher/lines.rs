@@ -1,9 +1,6 @@
 //! The `NodeLines` service, which passes orders for lines to the hosts that have their session here.
 
-use futures::{
-    StreamExt as _,
-    stream::{self, BoxStream},
-};
+use futures::{StreamExt as _, stream::BoxStream};
 use shoal_common::NodeId;
 use shoal_proto::pb::{
     self,
@@ -25,19 +22,15 @@ pub fn service(handle: ManagerHandle) -> Boxed<NodeLinesServer<LineOrders>> {
 
 #[tonic::async_trait]
 impl NodeLines for LineOrders {
-    type AwaitLineOrdersStream = BoxStream<'static, Result<pb::AwaitLineOrdersReply, Status>>;
+    type AwaitLineOrdersStream = BoxStream<'static, Result<pb::LineOrder, Status>>;
 
     async fn await_line_orders(
         &self,
         request: Request<pb::AwaitLineOrdersRequest>,
     ) -> Result<Response<Self::AwaitLineOrdersStream>, Status> {
         let (manager, handle) = (self.handle.manager()?, self.handle.clone());
-        let seen_from = peer::address(&request)?.ip().to_canonical().to_string();
-        let first = pb::AwaitLineOrdersReply { seen_from, order: None };
-        let orders = manager.lines.orders(peer::node(&request)?.node);
-        let orders = orders.map(|order| pb::AwaitLineOrdersReply { seen_from: String::new(), order: Some(order) });
-        let replies = stream::iter([first]).chain(orders).map(Ok::<_, Status>);
-        Ok(Response::new(replies.take_until(async move { handle.vacated().await }).boxed()))
+        let orders = manager.lines.orders(peer::node(&request)?.node).map(Ok::<_, Status>);
+        Ok(Response::new(orders.take_until(async move { handle.vacated().await }).boxed()))
     }
 
     async fn order_line(&self, request: Request<pb::OrderLineRequest>) -> Result<Response<pb::OrderLineReply>, Status> {

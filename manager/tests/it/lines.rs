@@ -23,19 +23,17 @@ async fn worker(stage: &Stage, name: &str, addr: SocketAddr) -> Credentials {
     credentials
 }
 
-async fn orders(stage: &Stage, worker: &Credentials) -> Streaming<pb::AwaitLineOrdersReply> {
+async fn orders(stage: &Stage, worker: &Credentials) -> Streaming<pb::LineOrder> {
     let channel = shoal_rt::connect(stage.addr, Expect::AnyManager, worker).await.unwrap();
     let mut client = NodeLinesClient::new(channel);
-    let mut replies = client.await_line_orders(pb::AwaitLineOrdersRequest {}).await.unwrap().into_inner();
-    assert_eq!(replies.message().await.unwrap().unwrap().seen_from, "127.0.0.1");
-    replies
+    client.await_line_orders(pb::AwaitLineOrdersRequest {}).await.unwrap().into_inner()
 }
 
 /// Answers each order with a line of `opener`.
-fn obey(mut orders: Streaming<pb::AwaitLineOrdersReply>, opener: Credentials, manager: SocketAddr) {
+fn obey(mut orders: Streaming<pb::LineOrder>, opener: Credentials, manager: SocketAddr) {
     tokio::spawn(async move {
-        while let Ok(Some(reply)) = orders.message().await {
-            opener.switchboard().open(manager, Ticket(reply.order.unwrap().ticket)).await.unwrap();
+        while let Ok(Some(order)) = orders.message().await {
+            opener.switchboard().open(manager, Ticket(order.ticket)).await.unwrap();
         }
     });
 }
@@ -79,17 +77,16 @@ async fn another_manager_orders_lines_only_to_itself() {
     assert!(!client.order_line(request()).await.unwrap().into_inner().has_session);
     let mut replies = orders(&stage, &worker).await;
     assert!(client.order_line(request()).await.unwrap().into_inner().has_session);
-    let order = replies.message().await.unwrap().unwrap().order;
+    let order = replies.message().await.unwrap();
     assert_eq!(order, Some(pb::LineOrder { manager: other.current().node.0, ticket: 7 }));
 }
 
 #[tokio::test]
-async fn a_host_with_a_token_learns_both_addresses_before_it_joins() {
+async fn a_host_with_a_token_learns_the_managers_address_before_it_joins() {
     let stage = Stage::set().await;
     let mut client = CertificateAuthorityClient::new(connect_joiner(stage.addr, stage.worker_token.ca).await.unwrap());
     let request = |secret: &str| pb::JoinRequest { secret: secret.to_owned(), ..Default::default() };
     assert_eq!(client.join(request("wrong")).await.unwrap_err().code(), Code::Unauthenticated);
     let reply = client.join(request(&stage.worker_token.secret)).await.unwrap().into_inner();
-    let (seen_from, manager_addr) = ("127.0.0.1".to_owned(), stage.addr.to_string());
-    assert_eq!(reply, pb::Certificate { seen_from, manager_addr, ..Default::default() });
+    assert_eq!(reply, pb::Certificate { manager_addr: stage.addr.to_string(), ..Default::default() });
 }
