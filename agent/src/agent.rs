@@ -127,8 +127,7 @@ impl Agent {
         // stop sending to this one whenever its daemon starts.
         let own = membership.credentials.current().node;
         let keys = assignment_rx.borrow().tunnels.get(&own).map(|own| own.keys.clone()).unwrap_or_default();
-        let (found, found_rx) =
-            watch::channel(LinkFacts { underlay_mtu: facts.underlay_mtu, keys, passes_trial: None });
+        let (found, found_rx) = watch::channel(LinkFacts { underlay_mtu: facts.underlay_mtu, keys, trial: None });
         let [for_tasks, for_network] = [(); 2].map(|()| watch::Sender::new(assignment_rx.borrow().clone()));
         let (for_tasks_rx, corrected_rx) = (for_tasks.subscribe(), for_network.subscribe());
         let corrections = Corrections {

@@ -33,14 +33,17 @@ pub struct TunnelPeer {
 #[serde(deny_unknown_fields)]
 pub struct HostTunnel {
     pub peer: TunnelPeer,
-    /// Whether the host passes its [`TunnelDuty::Trial`].
+    /// Whether the host reaches one of the hosts of its [`TunnelDuty::Trial`], or has none.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub passes_trial: bool,
+    /// Whether it misses one of them. The hosts' trials form a ring, so a border between two sites shows here.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub misses_some: bool,
 }
 
 impl HostTunnel {
     pub fn with(key: PublicKey) -> Self {
-        Self { peer: TunnelPeer { key, is_behind_nat: false }, passes_trial: false }
+        Self { peer: TunnelPeer { key, is_behind_nat: false }, passes_trial: false, misses_some: false }
     }
 }
 
@@ -51,7 +54,7 @@ pub enum TunnelDuty {
     /// The cluster is plain, or below level 9.
     #[default]
     None,
-    /// The cluster waits to be encrypted. The host shows that packets pass at the data path port to one of these hosts and
+    /// The cluster waits to be encrypted. The host shows that packets pass at the data path port to these hosts and
     /// back. Without hosts, it passes at once.
     Trial(BTreeSet<Vtep>),
     /// All overlays and the routing mesh take the tunnel. Other hosts know its key at this address.

@@ -76,7 +76,7 @@ pub(super) struct MeshTarget {
 pub(super) fn mesh_targets(assignment: &Assignment) -> impl Iterator<Item = MeshTarget> {
     let own = assignment.node.as_ref().and_then(|node| Some((node, node.mesh?)));
     let rows = own.into_iter().flat_map(|own| assignment.ingress.iter().map(move |row| (own, row)));
-    rows.flat_map(|((own, mesh), (service, row))| {
+    rows.flat_map(move |((own, mesh), (service, row))| {
         // During an update, the tasks of a host may have other ports.
         let port = row.ports.iter().find(|port| port.protocol == Protocol::Tcp).filter(|_| row.former.is_empty());
         let serving = row.hosts.iter().filter(|(_, host)| host.tasks > 0);

@@ -55,7 +55,15 @@ pub(crate) struct LinkFacts {
     /// The keys of this host's links of turns.
     pub(crate) keys: BTreeMap<Turn, PublicKey>,
     /// `None` until a trial has a result.
-    pub(crate) passes_trial: Option<bool>,
+    pub(crate) trial: Option<Reached>,
+}
+
+/// How many hosts of a trial answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Reached {
+    Nobody,
+    Several,
+    All,
 }
 
 /// Why a namespace is not as it should be.

@@ -7,15 +7,19 @@ use std::{collections::BTreeSet, time::Duration};
 use tokio::{sync::watch, time::sleep};
 
 use super::send::knock_from;
-use crate::{Host, health::CLOSED_PORT, network::progress::LinkFacts};
+use crate::{
+    Host,
+    health::CLOSED_PORT,
+    network::progress::{LinkFacts, Reached},
+};
 
 const PAUSE: Duration = Duration::from_secs(1);
-/// After this many rounds in a row without an answer, the host reports that it fails. Each report costs an entry of the log.
+/// After this many rounds in a row with a missing answer, the host reports that. Each report costs an entry of the log.
 const FAILURES: u32 = 3;
 
-/// Keeps [`LinkFacts::passes_trial`] up to date. Never returns.
+/// Keeps [`LinkFacts::trial`] up to date. Never returns.
 pub(crate) async fn run(host: Host, found: watch::Sender<LinkFacts>) {
-    let report = |passes| found.send_if_modified(|it| std::mem::replace(&mut it.passes_trial, passes) != passes);
+    let report = |trial| found.send_if_modified(|it| std::mem::replace(&mut it.trial, trial) != trial);
     let (mut assignments, mut failures) = (host.assignments(), 0_u32);
     loop {
         let hosts = hosts(&assignments.borrow_and_update());
@@ -27,9 +31,10 @@ pub(crate) async fn run(host: Host, found: watch::Sender<LinkFacts>) {
             }
             continue;
         };
-        failures = if hosts.is_empty() || reaches_one(&host, &hosts).await { 0 } else { failures.saturating_add(1) };
+        let reached = reached(&host, &hosts).await;
+        failures = if reached == Reached::All { 0 } else { failures.saturating_add(1) };
         if failures == 0 || failures >= FAILURES {
-            report(Some(failures == 0));
+            report(Some(reached));
         }
         sleep(PAUSE).await;
     }
@@ -39,8 +44,15 @@ fn hosts(assignment: &Assignment) -> Option<BTreeSet<Vtep>> {
     if let TunnelDuty::Trial(hosts) = &assignment.node.as_ref()?.tunnel { Some(hosts.clone()) } else { None }
 }
 
-async fn reaches_one(host: &Host, others: &BTreeSet<Vtep>) -> bool {
-    let Ok(from) = host.kernel().netns(Ns::Trial) else { return false };
-    let knocks = others.iter().map(|other| knock_from(&from, (address(*other), CLOSED_PORT).into()));
-    join_all(Vec::from_iter(knocks)).await.into_iter().any(|answer| answer.unwrap_or(false))
+async fn reached(host: &Host, others: &BTreeSet<Vtep>) -> Reached {
+    let mut answers = 0;
+    if let Ok(from) = host.kernel().netns(Ns::Trial) {
+        let knocks = others.iter().map(|other| knock_from(&from, (address(*other), CLOSED_PORT).into()));
+        answers = join_all(Vec::from_iter(knocks)).await.iter().filter(|answer| matches!(answer, Ok(true))).count();
+    }
+    match answers {
+        all if all == others.len() => Reached::All,
+        0 => Reached::Nobody,
+        _ => Reached::Several,
+    }
 }

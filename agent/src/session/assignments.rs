@@ -19,7 +19,10 @@ use tokio::sync::watch;
 use tonic::transport::Channel;
 
 use super::{End, Session, SessionState, arrivals::Arrivals, merge::merged, stall::Stall};
-use crate::{network::progress::LinkFacts, surroundings::Surroundings};
+use crate::{
+    network::progress::{LinkFacts, Reached},
+    surroundings::Surroundings,
+};
 
 impl Session {
     /// Receives assignments until the stream fails. Sets `owed` to the newest generation that the manager wants
@@ -32,13 +35,15 @@ impl Session {
         arrivals: &watch::Sender<Arrivals>,
         stall: &mut Stall,
     ) -> End {
-        let LinkFacts { underlay_mtu, keys, passes_trial } = self.found.borrow().clone();
+        let LinkFacts { underlay_mtu, keys, trial } = self.found.borrow().clone();
         let Surroundings { underlay, unplugged, routes, own, floating, mut conditions, unreached, unreached_only } =
             self.surroundings.borrow().clone();
         conditions.extend(stall.condition());
         let announces_shutdown = conditions.iter().any(|condition| condition.is(Code::ShuttingDown));
+        let passes_trial = trial.is_some_and(|it| it != Reached::Nobody);
+        let misses_some = trial.is_some_and(|it| it != Reached::All);
         let description = NodeDescription {
-            tunnel: self.description.tunnel.map(|it| HostTunnel { passes_trial: passes_trial == Some(true), ..it }),
+            tunnel: self.description.tunnel.map(|it| HostTunnel { passes_trial, misses_some, ..it }),
             underlay_mtu,
             keys,
             underlay,

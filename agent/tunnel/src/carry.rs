@@ -81,9 +81,10 @@ impl Tunnel {
             let (is_new, is_quiet) = (state.is_unused(), state.is_quiet);
             let tunn = state.tunn(&self.secret);
             let due = match tunn.update_timers(&mut buffer) {
-                // WireGuard gives up a handshake after 90 s. Start over, so that the tunnel recovers when the peer returns.
-                TunnResult::Err(WireGuardError::ConnectionExpired) if !is_quiet => {
-                    tunn.format_handshake_initiation(&mut buffer, false)
+                // WireGuard gives up a handshake after 90 s, and an idle session after 9 minutes.
+                TunnResult::Err(WireGuardError::ConnectionExpired) => {
+                    state.reset();
+                    continue;
                 }
                 TunnResult::Done if is_new && !is_quiet => tunn.format_handshake_initiation(&mut buffer, false),
                 due => due,

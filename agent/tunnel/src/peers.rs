@@ -35,6 +35,11 @@ impl State {
         self.tunn.is_none()
     }
 
+    /// The next packet starts afresh. That also reads the clock again, whose time the peer compares with that of earlier handshakes.
+    pub(crate) fn reset(&mut self) {
+        self.tunn = None;
+    }
+
     pub(crate) fn tunn(&mut self, secret: &StaticSecret) -> &mut Tunn {
         let (key, keepalive) = (x25519::PublicKey::from(self.key.0), (!self.is_quiet).then_some(KEEPALIVE_SECONDS));
         let index = self.index;
@@ -99,7 +104,7 @@ impl Peers {
                 self.forget_ip(&peer);
                 let mut state = peer.state();
                 if state.is_quiet != new.is_quiet {
-                    state.tunn = None;
+                    state.reset();
                 }
                 (state.ip, state.at, state.is_quiet) = (new.ip, new.at, new.is_quiet);
                 drop(state);

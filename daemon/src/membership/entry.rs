@@ -65,6 +65,7 @@ impl Cluster {
             signing_request_der,
             description: Some(description.clone().into()),
             availability: pb::Availability::from(wanted).into(),
+            is_direct: addresses.manager_addr.parse() == Ok(manager),
         };
         let asked = async { authority.join(request).await.map_err(|status| refusal(remote, &status)) };
         let reply = in_time(remote, manager, asked).await?.into_inner();

@@ -106,7 +106,7 @@ impl CertificateAuthority for Authority {
         let same = state.nodes.values().find(|n| n.public_key_sha256 == public_key_sha256).map(|n| n.id);
         claims::check(&state, same, from.ip(), &description).map_err(refused)?;
         state.admits(&description).map_err(refused)?;
-        super::tunnels::check_new(state.is_encrypted(), &description).map_err(refused)?;
+        super::tunnels::check_joining(&state, r.is_direct.then_some(from.ip()), &description).map_err(refused)?;
         let description = description.at_level(state.level);
 
         let hostname = description.hostname.clone();

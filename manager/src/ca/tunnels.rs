@@ -2,7 +2,7 @@
 
 use shoal_common::{
     Invalid,
-    node::{Liveness, NodeDescription, Role, Transport},
+    node::{NodeDescription, Role, Transport},
 };
 use shoal_state::{Node, State};
 use std::net::IpAddr;
@@ -18,24 +18,27 @@ pub(crate) fn check_new(is_encrypted: bool, description: &NodeDescription) -> Re
     Err(Invalid::because("host", &description.hostname, why))
 }
 
-/// The description that the managers record for a session from this address. Only a session shows NAT, because a join may
-/// have passed a load balancer.
-pub(crate) fn of_session(
-    state: &State,
-    node: &Node,
-    from: IpAddr,
-    description: NodeDescription,
-) -> Result<NodeDescription, Invalid> {
-    let is_translated = node.role == Role::Worker && is_foreign(from.to_canonical(), &description);
-    let is_first = node.liveness == Liveness::Unknown && node.liveness_since == node.joined;
-    if is_translated && is_first && state.transport() == Some(Transport::Vxlan) {
-        let why = format!(
-            "a router translates it to {0}, and plain VXLAN does not pass there: run 'shoal cluster update --encrypted' on a \
-             manager; or, if the router forwards all of {0} to this host, join with --advertise-addr {0}",
-            from.to_canonical()
-        );
-        return Err(Invalid::because("advertise-addr", description.vtep, why));
+/// Refuses a host that the cluster's transport cannot carry. `from` is its source, unless the join may have passed a load balancer.
+pub(crate) fn check_joining(state: &State, from: Option<IpAddr>, description: &NodeDescription) -> Result<(), Invalid> {
+    check_new(state.is_encrypted(), description)?;
+    let hosts = state.nodes.values().filter(|node| !node.is_gone()).map(|node| &node.description);
+    if let Some(host) = hosts.chain([description]).find(|host| state.is_encrypted() && !host.supports_mesh) {
+        let why = "its kernel does not allow the routing mesh in a user namespace, so published ports would pass between hosts in \
+                   clear; to accept that, run 'shoal cluster update --encrypted=false'";
+        return Err(Invalid::because("host", &host.hostname, why));
     }
+    let router = from.map(|from| from.to_canonical()).filter(|from| is_foreign(*from, description));
+    let Some(router) = router.filter(|_| state.transport() == Some(Transport::Vxlan)) else { return Ok(()) };
+    let why = format!(
+        "a router translates it to {router}, and plain VXLAN does not pass there: run 'shoal cluster update --encrypted' on a \
+         manager; or, if the router forwards all of {router} to this host, join with --advertise-addr {router}"
+    );
+    Err(Invalid::because("advertise-addr", description.vtep, why))
+}
+
+/// The description that the managers record for a session from this address.
+pub(crate) fn of_session(state: &State, node: &Node, from: IpAddr, description: NodeDescription) -> NodeDescription {
+    let is_translated = node.role == Role::Worker && is_foreign(from.to_canonical(), &description);
     // Another manager may see the host without a router between them.
     let old = &node.description;
     let was_translated = old.is_behind_nat() && (old.vtep, old.boot_id) == (description.vtep, description.boot_id);
@@ -43,7 +46,7 @@ pub(crate) fn of_session(
     if let Some(tunnel) = &mut description.tunnel {
         tunnel.peer.is_behind_nat = is_translated || was_translated;
     }
-    Ok(description)
+    description
 }
 
 /// Whether the host neither has nor advertises this address.
@@ -65,23 +68,31 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_worker_behind_nat_is_marked_until_it_boots_and_is_refused_only_as_a_new_host_of_a_plain_cluster() {
+    fn a_worker_behind_nat_is_marked_until_it_boots_and_joins_only_an_encrypted_cluster() {
         let mut state = crate::fixture::cluster();
         let mut node = state.nodes[&NodeId(2)].clone();
-        (node.role, node.liveness, node.liveness_since) = (Role::Worker, Liveness::Unknown, node.joined);
         let (own, router) = (node.description.vtep, IpAddr::from([203, 0, 113, 9]));
         (node.description.own, node.description.tunnel) = (vec![own], Some(HostTunnel::with(PublicKey([2; 32]))));
         let said = node.description.clone();
-        let seen =
-            |state: &State, node: &Node, from| of_session(state, node, from, said.clone()).map(|it| it.is_behind_nat());
         Arc::make_mut(state.cluster.as_mut().unwrap()).transport = Some(Transport::Vxlan);
-        assert!(seen(&state, &node, router).unwrap_err().to_string().contains("cluster update --encrypted"));
-        assert_eq!(seen(&state, &node, own), Ok(false));
-        node.liveness = Liveness::Down;
-        node.description = of_session(&state, &node, router, said.clone()).unwrap();
-        assert_eq!(seen(&state, &node, own), Ok(true));
+        let why = check_joining(&state, Some(router), &said).unwrap_err().to_string();
+        assert!(why.contains("cluster update --encrypted"), "{why}");
+        assert_eq!([Some(own), None].map(|from| check_joining(&state, from, &said)), [Ok(()), Ok(())]);
+        let is_marked = |node: &Node| of_session(&state, node, own, said.clone()).is_behind_nat();
+        assert!(!is_marked(&node));
+        node.description = of_session(&state, &node, router, said.clone());
+        assert!(is_marked(&node));
         node.description.boot_id = Some(7);
-        assert_eq!(seen(&state, &node, own), Ok(false));
+        assert!(!is_marked(&node));
+    }
+
+    #[test]
+    fn a_host_outside_the_mesh_gets_no_peer_in_an_encrypted_cluster() {
+        let mut state = crate::fixture::cluster();
+        Arc::make_mut(state.cluster.as_mut().unwrap()).transport = Some(Transport::WireGuard);
+        let tunnel = Some(HostTunnel::with(PublicKey([3; 32])));
+        let host = NodeDescription { tunnel, supports_mesh: false, ..state.nodes[&NodeId(2)].description.clone() };
+        assert!(check_joining(&state, None, &host).unwrap_err().to_string().contains("--encrypted=false"));
     }
 
     #[test]

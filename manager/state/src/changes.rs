@@ -159,6 +159,9 @@ impl State {
                     touched.networks.insert(network.id);
                     touched.nodes.extend(on);
                 }
+                if old.zip(new).is_some_and(|(old, new)| before.has_turns(old) != self.has_turns(new)) {
+                    stale.ingress.extend(&self.publishing);
+                }
                 let access = |network: &Network| network.spec.host_access.then_some(network.has_barrier);
                 touched.all |= old.and_then(access) != new.and_then(access);
             }

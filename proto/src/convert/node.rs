@@ -52,7 +52,7 @@ impl TryFrom<pb::NodeDescription> for NodeDescription {
         }
         let peer = d.tunnel.map(TunnelPeer::try_from).transpose()?;
         Ok(Self {
-            tunnel: peer.map(|peer| HostTunnel { peer, passes_trial: d.passes_trial }),
+            tunnel: peer.map(|peer| HostTunnel { peer, passes_trial: d.passes_trial, misses_some: d.misses_some }),
             hostname: hostname(&d.hostname)?,
             control_addr: read("control_addr", &d.control_addr, A_SOCKET_ADDRESS)?,
             vtep: address("vtep", &d.vtep)?,
@@ -144,6 +144,7 @@ impl From<NodeDescription> for pb::NodeDescription {
             default_bridge: d.default_bridge.map(Into::into),
             tunnel: d.tunnel.map(|it| it.peer.into()),
             passes_trial: d.tunnel.is_some_and(|it| it.passes_trial),
+            misses_some: d.tunnel.is_some_and(|it| it.misses_some),
             keys: keys_bytes(&d.keys),
             generic: d.generic.to_string(),
             routes: d.routes.iter().map(ToString::to_string).collect(),

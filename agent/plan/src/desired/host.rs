@@ -69,7 +69,8 @@ pub(super) fn namespace(
         }
         let (port, is_tunnelled) = (cx.node.data_path_port, cx.node.tunnel.encrypts());
         let untracked = (has_overlays && cx.host.is_unfiltered && !is_tunnelled).then(|| cx.local_address());
-        table.vxlan = Some(nft::Vxlan { port, peers, overlays: has_overlays, untracked, is_tunnelled });
+        let tunnel_from = (has_overlays && is_tunnelled).then(|| cx.local_address());
+        table.vxlan = Some(nft::Vxlan { port, peers, overlays: has_overlays, untracked, tunnel_from });
         namespace.anchors = nft::Anchor::needed_by(&table);
         parts.host.evict_unused();
         let mut table = parts.host.get((), table, |table| nft::host(table).into());

@@ -59,7 +59,7 @@ impl Inputs {
         let turns = |turn| Turns { turn, tunnels: cx.assignment.tunnels.clone(), answering: cx.host.answering.clone() };
         Some(Self {
             own: cx.host.vtep,
-            mtu: cx.host.underlay_mtu.inside_wireguard(cx.host.vtep),
+            mtu: mtu(cx, members),
             data_path_port: cx.node.data_path_port,
             hosts,
             peers,
@@ -105,6 +105,16 @@ impl Inputs {
         ns.tables.insert(nft::Family::Inet, nft::tunnel(port, &self.hosts).into());
         ns
     }
+}
+
+/// VXLAN over IPv4 fragments what does not fit the link. Over IPv6 it does not, so the link takes the largest overlay's packets
+/// whole, and WireGuard fragments its own.
+fn mtu(cx: &Context<'_>, members: &BTreeMap<NetworkId, Members>) -> Mtu {
+    let (own, usual) = (cx.host.vtep, cx.host.underlay_mtu.inside_wireguard(cx.host.vtep));
+    let overhead = Mtu::ETHERNET.get() - Mtu::ETHERNET.inside_vxlan(own).get();
+    let overlays =
+        members.keys().filter_map(|id| cx.network(*id)).filter(|_| own.is_ipv6() && cx.node.tunnel.encrypts());
+    overlays.filter_map(|network| Mtu::try_from(cx.mtu(network).get() + overhead).ok()).fold(usual, Mtu::max)
 }
 
 /// The other hosts of this host's overlays and of its part of the routing mesh. A host that has rejoined may have two node

@@ -60,8 +60,9 @@ pub struct Vxlan {
     /// The address at which this host sends and receives VXLAN, if those packets can skip conntrack. Otherwise each
     /// inner connection would add an outer entry in each direction.
     pub untracked: Option<IpAddr>,
-    /// Whether WireGuard has the port. It checks its packets itself, and no host accepts VXLAN there.
-    pub is_tunnelled: bool,
+    /// If WireGuard has the port, the address from which it must send. It checks its packets itself, and no host accepts
+    /// VXLAN there.
+    pub tunnel_from: Option<IpAddr>,
 }
 
 /// What the host's table must know about a bridge.
@@ -117,7 +118,7 @@ pub fn host(of: &HostRules) -> Table {
     // The host's own processes must not send VXLAN either, not even to this host. Otherwise an unprivileged user could
     // write into every network.
     let mut sent = [misled(of), tags(of, Direction::Out)].concat();
-    if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| !vxlan.is_tunnelled) {
+    if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| vxlan.tunnel_from.is_none()) {
         sent.extend((of.mesh.is_some() || of.has_access).then(|| rule([Match::Class(mesh::CLASS)], Action::Accept)));
         sent.push(rule([vxlan.port(), Match::FromProcess], Action::Drop));
     }
@@ -290,6 +291,10 @@ fn between_teams(bridge: &str, teams: &[Addresses]) -> Vec<Rule> {
 fn post(of: &HostRules) -> Vec<Rule> {
     // Answers find this host only by its own address on the overlay.
     let mut rules = Vec::from_iter(of.has_access.then(|| rule([Match::Out(access_links())], Action::Masquerade)));
+    // WireGuard takes its source from the route, and other hosts' firewalls may admit only the advertised address.
+    if let Some((vxlan, own)) = of.vxlan.as_ref().and_then(|vxlan| Some((vxlan, vxlan.tunnel_from?))) {
+        rules.push(rule([Match::Of(super::Ip::of(own)), vxlan.port(), Match::FromHere], Action::TranslateSource(own)));
+    }
     // The answer of a host that is reached at its published port must return through this host.
     let elsewhere = of.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to).map(SocketAddr::ip);
     let (v4, v6): (Addresses, Addresses) =
@@ -370,7 +375,7 @@ fn input(of: &HostRules) -> Vec<Rule> {
     }
     // VXLAN of a network is accepted only from the other hosts of that network. This host's own address is not among
     // them, because it sends nothing to itself.
-    if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| vxlan.overlays && !vxlan.is_tunnelled) {
+    if let Some(vxlan) = of.vxlan.as_ref().filter(|vxlan| vxlan.overlays && vxlan.tunnel_from.is_none()) {
         let (v4, v6): (BTreeSet<_>, BTreeSet<_>) = vxlan.peers.iter().copied().partition(|(ip, _)| ip.is_ipv4());
         let known = [v4, v6].into_iter().filter(|these| !these.is_empty());
         rules.extend(known.map(|these| rule([vxlan.port(), Match::VxlanFrom(these)], Action::Accept)));

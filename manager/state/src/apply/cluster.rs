@@ -49,6 +49,7 @@ impl State {
             trust: Default::default(),
             rotation: None,
             timelines: Default::default(),
+            is_switch_asked: false,
             transport: (description.level >= Level::V0_5).then_some(Transport::of(settings.encryption.by_default)),
         }));
         self.level = description.level;

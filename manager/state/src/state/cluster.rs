@@ -32,6 +32,9 @@ pub struct Cluster {
     /// `None` below level 9, and while the cluster waits to be encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub transport: Option<Transport>,
+    /// Whether a user, and not an upgrade, has made the cluster wait. The switch then needs less proof.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_switch_asked: bool,
 }
 
 /// A rotation of the CA that is under way.

@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use super::{Network, Node, State};
 use crate::command::Command;
 
-/// How many hosts on each side of a host, in the order of their ids, take part in its trial. So one closed host fails no other.
+/// How many hosts on each side of a host, in the order of their ids, take part in its trial. So the others show which one is closed.
 const TRIAL_REACH: usize = 2;
 /// How many hosts or networks a message names for one cause.
 const NAMED: usize = 8;
@@ -23,7 +23,12 @@ const NAMED: usize = 8;
 enum Awaited {
     Absent,
     WithoutTunnel,
+    OutsideMesh,
     Unreached,
+    /// It reaches only some hosts of its trial.
+    AtBorder,
+    /// All others are behind NAT, so nobody can try its port.
+    Untried,
 }
 
 impl State {
@@ -97,6 +102,10 @@ impl State {
         }
         let mut hosts: BTreeMap<Awaited, Vec<String>> = BTreeMap::new();
         self.awaited_hosts().for_each(|(node, why)| hosts.entry(why).or_default().push(self.node_name(node.id)));
+        // The neighbours of such a host miss it too.
+        if hosts.contains_key(&Awaited::Absent) || hosts.contains_key(&Awaited::Unreached) {
+            hosts.remove(&Awaited::AtBorder);
+        }
         let cause = |(why, names): (Awaited, Vec<String>)| {
             let names = listed(names);
             match why {
@@ -104,6 +113,17 @@ impl State {
                 Awaited::WithoutTunnel => {
                     format!("{names} must get the kernel module wireguard or /dev/net/tun, and a restart of the daemon")
                 }
+                Awaited::OutsideMesh => {
+                    format!("{names} must get a kernel that allows the routing mesh in a user namespace")
+                }
+                Awaited::AtBorder => format!(
+                    "UDP port {port} is closed between some of {names}: open it, or, if those hosts never talk, run 'shoal \
+                     cluster update --encrypted'"
+                ),
+                Awaited::Untried => format!(
+                    "no host can try UDP port {port} of {names}, because the others are behind NAT: open it, and run 'shoal \
+                     cluster update --encrypted'"
+                ),
                 Awaited::Unreached => format!("UDP port {port} must be open between {names} and the other hosts"),
             }
         };
@@ -112,7 +132,24 @@ impl State {
     }
 
     fn awaited_hosts(&self) -> impl Iterator<Item = (&Node, Awaited)> {
-        self.nodes.values().filter(|node| !node.is_gone()).filter_map(|node| Some((node, node.awaited()?)))
+        let hosts = || self.nodes.values().filter(|node| !node.is_gone());
+        let is_asked = self.cluster.as_ref().is_some_and(|cluster| cluster.is_switch_asked);
+        let has_several = hosts().nth(1).is_some();
+        let is_untried = has_several && hosts().filter(|node| node.takes_part_in_trials()).nth(1).is_none();
+        let awaited = move |node: &Node| {
+            if node.liveness != Liveness::Ready || node.restarts.is_some() || node.description.stall().is_some() {
+                return Some(Awaited::Absent);
+            }
+            let Some(tunnel) = node.description.tunnel else { return Some(Awaited::WithoutTunnel) };
+            let causes = [
+                (has_several && !node.description.supports_mesh, Awaited::OutsideMesh),
+                (!tunnel.passes_trial, Awaited::Unreached),
+                (!is_asked && tunnel.misses_some, Awaited::AtBorder),
+                (!is_asked && is_untried && node.takes_part_in_trials(), Awaited::Untried),
+            ];
+            causes.into_iter().find_map(|(holds, cause)| holds.then_some(cause))
+        };
+        hosts().filter_map(move |node| Some((node, awaited(node)?)))
     }
 
     /// What plain VXLAN would expose or cut off, with the remedy.
@@ -138,16 +175,6 @@ impl Node {
     /// The trial uses plain VXLAN, which passes no NAT. A host behind NAT needs no open port.
     pub(crate) fn takes_part_in_trials(&self) -> bool {
         !self.is_gone() && !self.description.is_behind_nat()
-    }
-
-    fn awaited(&self) -> Option<Awaited> {
-        if self.liveness != Liveness::Ready || self.restarts.is_some() || self.description.stall().is_some() {
-            return Some(Awaited::Absent);
-        }
-        match self.description.tunnel {
-            None => Some(Awaited::WithoutTunnel),
-            Some(tunnel) => (!tunnel.passes_trial).then_some(Awaited::Unreached),
-        }
     }
 }
 

@@ -114,7 +114,8 @@ impl Ports {
                     self.alive.extend([false, true].map(|encrypted| backend(through_mesh(encrypted))));
                     (if ip == Ip::V4 { other.has_v4 } else { other.has_v6 }).then(|| through_mesh(ingress.encrypted))
                 }
-                None => published,
+                // That way is in clear.
+                None => published.filter(|_| !cx.node.tunnel.encrypts()),
             };
             all.extend(to.into_iter().flat_map(|to| std::iter::repeat_n(to, index.serving(port, *node) as usize)));
         }

@@ -39,7 +39,8 @@ impl State {
 
     fn set_transport(&mut self, transport: Option<Transport>) -> Outcome {
         let before = self.clone();
-        self.cluster_mut()?.transport = transport;
+        let cluster = self.cluster_mut()?;
+        (cluster.transport, cluster.is_switch_asked) = (transport, transport.is_none());
         before.networks.values().for_each(|network| self.keep_mtu_for_guests(&before, network));
         Ok(Reply::Done)
     }
