@@ -26,7 +26,7 @@ fn hosts_that_are_joined_by_a_vpn_form_a_cluster() -> anyhow::Result<()> {
         guide.next("w1", &format!("{TO_A_FILE}; MANAGER={M1}; PEER_KEY={manager}TOKEN={token}")).with_context(said)?;
         lab.import_with("page", &[r#"CMD ["serve"]"#])?;
         guide.next("m1", "IMAGE=page")?;
-        // 1500 bytes less those of the VPN and of VXLAN; then less those of IP and ICMP.
+        // 1500 bytes less those of the VPN and of plain VXLAN; a second tunnel would leave 1310. Ping adds IP and ICMP.
         let script = r#"[ "$(cat /sys/class/net/eth0/mtu)" = 1370 ]; ping -q -c 1 -W 2 -s 1342 "$0"; timeout 2 wget -qO- http://web/"#;
         eventually("the tasks talk", SETTLE_TIMEOUT, || {
             let mut tasks = lab.shoal("m1", ["service", "ps", "--format", "json", "web"])?.json::<Value>()?;
