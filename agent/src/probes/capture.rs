@@ -8,18 +8,17 @@ use socket2::{Domain, Socket, Type};
 use std::{collections::BTreeMap, io, net::SocketAddr, os::fd::AsRawFd as _, time::Duration};
 use tokio::time::timeout;
 
-use super::{health_report::paused, listening, namespace, packet};
+use super::{
+    health_report::paused,
+    listening, namespace,
+    packet::{self, ALL_PROTOCOLS, FOR_ANOTHER, OUTGOING},
+    tunnel::TunnelTap,
+};
 use crate::Host;
 
-/// `ETH_P_ALL` in network byte order. Such a socket sees incoming packets before all firewalls, and outgoing ones after them.
-const ALL_PROTOCOLS: i32 = 3_u16.to_be() as i32;
-/// PACKET_OUTGOING of packet(7).
-const OUTGOING: u8 = 4;
-/// PACKET_OTHERHOST: a frame for another MAC address. Outside of a sandbox, the kernel discards it.
-const FOR_ANOTHER: u8 = 3;
 /// How many packets are read in one namespace, and how many sockets are listed for one workload.
 const MAX: usize = 1024;
-/// How long to wait for the reconciler, which may be in a long pass.
+/// How long to wait for the reconciler, which may be in a long pass, and for the state of the tunnel.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct Tap {
@@ -33,7 +32,10 @@ pub(crate) struct PacketCapture {
     host: Host,
     asked: pb::WitnessRequest,
     first_port: u16,
+    data_path_port: u16,
     taps: Vec<Tap>,
+    /// `None` unless the cluster is encrypted.
+    tunnel: Option<TunnelTap>,
 }
 
 fn workload(id: u64) -> Option<WorkloadId> {
@@ -44,31 +46,46 @@ impl PacketCapture {
     /// Starts capturing in the requested namespaces. It skips those that do not exist.
     pub(crate) async fn open(host: Host, asked: pb::WitnessRequest) -> io::Result<Self> {
         let first_port = u16::try_from(asked.first_port).map_err(io::Error::other)?;
+        let duty = host.assignment().node.as_ref().map(|node| (node.data_path_port, node.tunnel.encrypts()));
+        let (data_path_port, is_encrypted) = duty.unwrap_or_default();
         let sandboxes = asked.networks.iter().map(|id| (Place::Sandbox, Ns::Sandbox(NetworkId(*id))));
         let shared = [(Place::Host, Ns::Host), (Place::Tunnel, Ns::Tunnel)].into_iter().chain(sandboxes);
         let shared = shared.map(|(place, ns)| (place, 0, host.kernel().netns(ns)));
         let own = asked.workloads.iter().filter(|id| **id != 0);
         let own = own.map(|id| (Place::Workload, *id, namespace(&host, workload(*id))));
         let existing: Vec<_> = shared.chain(own).filter_map(|(place, id, ns)| Some((place, id, ns.ok()?))).collect();
-        let mut taps = Vec::new();
+        let (mut taps, mut tunnel) = (Vec::new(), None);
         for (place, workload, ns) in existing {
             let socket = ns.socket(Domain::PACKET, Type::DGRAM, Some(ALL_PROTOCOLS.into())).await?;
-            socket.attach_filter(&packet::filter(first_port))?;
+            socket.attach_filter(&packet::filter(first_port, data_path_port))?;
             let tap = Tap { place, workload, socket, links: ns.links().await? };
             // Discard the packets that arrived before the filter was attached: they may have filled the socket.
             tap.sightings(first_port, 0);
             taps.push(tap);
+            if is_encrypted && place == Place::Host {
+                tunnel = Some(TunnelTap::open(&ns, data_path_port).await?);
+            }
         }
-        Ok(Self { host, asked, first_port, taps })
+        Ok(Self { host, asked, first_port, data_path_port, taps, tunnel })
     }
 
     /// Waits for `ended`, and returns what was captured until then.
-    pub(crate) async fn report(self, ended: impl Future<Output = ()>) -> pb::WitnessReply {
-        let (mut reply, ()) = tokio::join!(self.inspect(), ended);
-        let vxlan_port = self.host.assignment().node.as_ref().map_or(0, |node| node.data_path_port);
-        reply.sightings = self.taps.iter().flat_map(|tap| tap.sightings(self.first_port, vxlan_port)).collect();
+    pub(crate) async fn report(mut self, ended: impl Future<Output = ()>) -> pb::WitnessReply {
+        let mut tunnel = self.tunnel.take();
+        let watched = async {
+            let Some(tap) = &mut tunnel else {
+                ended.await;
+                return None;
+            };
+            tap.watch(ended).await;
+            timeout(COMPARE_TIMEOUT, tap.report(&self.host, &self.asked.peers)).await.ok().flatten()
+        };
+        let (mut reply, of_tunnel) = tokio::join!(self.inspect(), watched);
+        reply.tunnel = of_tunnel;
+        reply.sightings =
+            self.taps.iter().flat_map(|tap| tap.sightings(self.first_port, self.data_path_port)).collect();
         // Closing a packet socket blocks for an RCU grace period, so another thread does it.
-        drop(tokio::task::spawn_blocking(move || drop(self.taps)));
+        drop(tokio::task::spawn_blocking(move || drop((self.taps, tunnel))));
         reply
     }
 

@@ -12,6 +12,7 @@ mod packet;
 pub(crate) mod release;
 pub(crate) mod send;
 pub(crate) mod trial;
+mod tunnel;
 
 use shoal_common::{
     WorkloadId,

@@ -1,9 +1,16 @@
 //! Builds and recognizes the packets of probes. Pure.
 
 use shoal_common::port::Protocol;
+use shoal_proto::pb::{self, tunnel_packet::Kind};
 use socket2::SockFilter;
 use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 
+/// `ETH_P_ALL` in network byte order. Such a socket sees incoming packets before all firewalls, and outgoing ones after them.
+pub(super) const ALL_PROTOCOLS: i32 = 3_u16.to_be() as i32;
+/// PACKET_OUTGOING of packet(7).
+pub(super) const OUTGOING: u8 = 4;
+/// PACKET_OTHERHOST: a frame for another MAC address. Outside of a sandbox, the kernel discards it.
+pub(super) const FOR_ANOTHER: u8 = 3;
 /// How many source ports one trace has. The first of them is a multiple of this number.
 const PORTS: u16 = 32;
 /// How much of a packet is captured. It reaches the ports even of IPv6 inside VXLAN inside IPv6.
@@ -25,8 +32,9 @@ pub(super) struct Traced {
 }
 
 /// Builds a classic BPF program that passes only plain or encapsulated packets with a port of the trace. Without it,
-/// the traffic of a busy host would fill the socket first.
-pub(super) fn filter(first_port: u16) -> Vec<SockFilter> {
+/// the traffic of a busy host would fill the socket first. It passes nothing of WireGuard, whose random bytes would match
+/// now and then.
+pub(super) fn filter(first_port: u16, data_path_port: u16) -> Vec<SockFilter> {
     // BPF_LD|BPF_H|BPF_ABS, BPF_ALU|BPF_AND|BPF_K, BPF_JMP|BPF_JEQ|BPF_K and BPF_RET|BPF_K of linux/bpf_common.h.
     let [load, and, equals, done] = [0x28, 0x54, 0x15, 0x06];
     // The offsets must rise, because a load beyond the end of a packet rejects that packet.
@@ -39,7 +47,69 @@ pub(super) fn filter(first_port: u16) -> Vec<SockFilter> {
             SockFilter::new(done, 0, 0, CAPTURED_BYTES as u32),
         ]
     };
-    offsets.flat_map(test).chain([SockFilter::new(done, 0, 0, 0)]).collect()
+    let reject = || SockFilter::new(done, 0, 0, 0);
+    if_wireguard(data_path_port, vec![reject()], offsets.flat_map(test).chain([reject()]).collect())
+}
+
+/// Builds a classic BPF program that passes only WireGuard at this port, and no data of the `known` sessions.
+pub(super) fn tunnel_filter(port: u16, known: &[u32]) -> Vec<SockFilter> {
+    // BPF_LD|BPF_W|BPF_IND, BPF_JMP|BPF_JEQ|BPF_K and BPF_RET|BPF_K of linux/bpf_common.h.
+    let [load, equals, done] = [0x40, 0x15, 0x06];
+    let (pass, reject) = (|| SockFilter::new(done, 0, 0, CAPTURED_BYTES as u32), || SockFilter::new(done, 0, 0, 0));
+    let head = [SockFilter::new(equals, 1, 0, Kind::Data as u32), pass(), SockFilter::new(load, 0, 0, 12)];
+    let sessions = known.iter().flat_map(|index| [SockFilter::new(equals, 0, 1, *index), reject()]);
+    if_wireguard(port, head.into_iter().chain(sessions).chain([pass()]).collect(), vec![reject()])
+}
+
+/// Runs `then` for WireGuard from or to this port, with the message type in A and the offset of the UDP header in X.
+fn if_wireguard(port: u16, then: Vec<SockFilter>, otherwise: Vec<SockFilter>) -> Vec<SockFilter> {
+    // BPF_LD|BPF_B|BPF_ABS, BPF_LD|BPF_B|BPF_IND, BPF_LD|BPF_H|BPF_IND, BPF_LDX|BPF_IMM and BPF_LDX|BPF_B|BPF_MSH.
+    let [byte, udp_byte, udp_half, skip, skip_header] = [0x30, 0x50, 0x48, 0x01, 0xb1];
+    // BPF_ALU|BPF_AND|BPF_K, BPF_JMP|BPF_JA, BPF_JMP|BPF_JEQ|BPF_K and BPF_JMP|BPF_JGT|BPF_K.
+    let [and, jump, equals, above] = [0x54, 0x05, 0x15, 0x25];
+    let head: [(u16, u8, u8, u32); 16] = [
+        (byte, 0, 0, 0),
+        (and, 0, 0, 0xf0),
+        (equals, 0, 3, 0x60),
+        // IPv6
+        (skip, 0, 0, 40),
+        (byte, 0, 0, 6),
+        (jump, 0, 0, 2),
+        // IPv4
+        (skip_header, 0, 0, 0),
+        (byte, 0, 0, 9),
+        // Both. A packet that fails a test goes to the last jump.
+        (equals, 0, 6, UDP.into()),
+        (udp_half, 0, 0, 0),
+        (equals, 2, 0, port.into()),
+        (udp_half, 0, 0, 2),
+        (equals, 0, 2, port.into()),
+        (udp_byte, 0, 0, 8),
+        (above, 0, 1, Kind::Data as u32),
+        (jump, 0, 0, u32::try_from(then.len()).unwrap_or(u32::MAX)),
+    ];
+    head.into_iter().map(|(code, yes, no, k)| SockFilter::new(code, yes, no, k)).chain(then).chain(otherwise).collect()
+}
+
+/// Parses a WireGuard packet of this host's port. `packet` begins with its IP header.
+pub(super) fn of_tunnel(packet: &[u8], own_port: u16, is_outgoing: bool) -> Option<pb::TunnelPacket> {
+    let (UDP, to, rest) = ip(packet)? else { return None };
+    let [a, b, c, d, _, _, _, _, kind @ 1..=4, 0, 0, 0, e, f, g, h] = *rest.first_chunk::<16>()? else { return None };
+    let from: IpAddr = match to {
+        IpAddr::V4(_) => (*packet[12..].first_chunk::<4>()?).into(),
+        IpAddr::V6(_) => (*packet[8..].first_chunk::<16>()?).into(),
+    };
+    let (from, to) =
+        (SocketAddr::new(from, u16::from_be_bytes([a, b])), SocketAddr::new(to, u16::from_be_bytes([c, d])));
+    let (own, other) = if is_outgoing { (from, to) } else { (to, from) };
+    // The index is in the byte order in which a filter loads it.
+    let index = u32::from_be_bytes([e, f, g, h]);
+    (own.port() == own_port).then(|| pb::TunnelPacket {
+        kind: kind.into(),
+        index,
+        is_outgoing,
+        other: other.to_string(),
+    })
 }
 
 /// Parses a packet if it belongs to the trace. `packet` begins with its IP header.
@@ -167,6 +237,47 @@ mod tests {
         assert_eq!(traced(&outer, 61_120, 4789), Some(expected));
         assert_eq!(traced(&outer, 61_152, 4789), None);
         assert!((0..outer.len()).all(|length| traced(&outer[..length], 61_120, 4789).is_none()));
+    }
+
+    fn wireguard(source: u16, kind: u8, index: u8) -> Vec<u8> {
+        // The trace's port stands where the ciphertext could have it by chance.
+        v4(UDP, source, 4789, &[&[0, 0, 0, 0, kind, 0, 0, 0, 0, 0, 0, index][..], &[0xee, 0xc0].repeat(8)].concat())
+    }
+
+    /// Asks the kernel, which also filters the datagrams of Unix sockets.
+    fn passes(filter: &[SockFilter], packet: &[u8]) -> bool {
+        let (from, to) = std::os::unix::net::UnixDatagram::pair().unwrap();
+        socket2::SockRef::from(&to).attach_filter(filter).unwrap();
+        to.set_nonblocking(true).unwrap();
+        from.send(packet).unwrap();
+        to.recv(&mut [0]).is_ok()
+    }
+
+    #[test]
+    fn the_data_of_a_known_session_passes_no_filter() {
+        let as_v6 = |v4: &[u8]| [&[0x60, 0, 0, 0, 0, 0, v4[9]][..], &[0; 33], &v4[20..]].concat();
+        for (packet, of_tunnel, of_trace) in [
+            (wireguard(4789, 4, 7), false, false),
+            (wireguard(4789, 4, 8), true, false),
+            (wireguard(50_000, 2, 7), true, false),
+            (wireguard(4789, 8, 8), false, true),
+            (v4(TCP, 61_120, 4789, &[4; 16]), false, true),
+            (v4(UDP, 53, 53, &[4; 16]), false, false),
+        ] {
+            for packet in [as_v6(&packet), packet] {
+                assert_eq!(passes(&tunnel_filter(4789, &[6, 7]), &packet), of_tunnel, "{packet:?}");
+                assert_eq!(passes(&filter(61_120, 4789), &packet), of_trace, "{packet:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_packet_of_wireguard_names_its_other_end() {
+        let (packet, other) = (wireguard(50_000, 1, 7), "10.0.0.1:50000".to_owned());
+        let expected = pb::TunnelPacket { kind: Kind::Initiation.into(), index: 7, is_outgoing: false, other };
+        assert_eq!(of_tunnel(&packet, 4789, false), Some(expected));
+        assert_eq!(of_tunnel(&packet, 4789, true), None);
+        assert!((0..36).all(|length| of_tunnel(&packet[..length], 4789, false).is_none()));
     }
 
     #[test]

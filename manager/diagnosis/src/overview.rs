@@ -4,6 +4,7 @@ use shoal_common::{
     NetworkId, NodeId, ServiceId,
     container::Wanted,
     finding::Code,
+    node::Transport,
     policy::{ObservedFlow, Rule},
     service::Mode,
     task::Endpoint,
@@ -126,8 +127,14 @@ pub fn without_findings(it: &ClusterSnapshot, rights: Rights<'_>) -> pb::Overvie
         let dropped = dropped.remove(&it.id).into_iter().flatten().take(MAX_FAULTS).map(|it| it.connections).collect();
         pb::NetworkSummary { dropped, ..network(state, rights, it, tally) }
     };
+    let transport = match state.transport() {
+        Some(Transport::WireGuard) => "encrypted",
+        Some(Transport::Vxlan) => "plain",
+        None => "waiting",
+    };
     pb::Overview {
         hosts,
+        transport: transport.to_owned(),
         paths: paths.collect(),
         networks: networks.into_values().map(network).collect(),
         addresses: floating::addresses(state, rights),

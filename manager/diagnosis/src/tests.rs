@@ -1,3 +1,5 @@
+mod tunnel;
+
 use shoal_common::{
     NodeId, Timestamp,
     condition::Condition,

@@ -14,6 +14,7 @@ pub struct End {
     pub node: NodeId,
     pub(crate) host: String,
     pub(crate) vtep: String,
+    pub(crate) is_behind_nat: bool,
     /// The id of the task or container. `None` for a host.
     pub(crate) id: Option<WorkloadId>,
     /// The service of the task whose network namespace this end uses.
@@ -48,6 +49,7 @@ impl End {
             node,
             host,
             vtep: vtep.unwrap_or_default(),
+            is_behind_nat: state.nodes.get(&node).is_some_and(|it| it.description.is_behind_nat()),
             id: None,
             service: None,
             namespace: None,

@@ -10,11 +10,13 @@ use super::{
     policy::PolicyDecision,
     route::{Backend, Route, SharedNetwork},
     verdict::hop,
+    wireguard::{self, Loss, Stage},
 };
 
 type Test = Box<dyn Fn(&pb::Sighting) -> bool>;
 
 pub(crate) struct ExpectedHop {
+    /// If it has a `saw`, that describes the proof instead of the captured packet.
     pub(crate) hop: pb::Hop,
     /// One of these hosts should see the packet.
     pub(crate) nodes: Vec<NodeId>,
@@ -197,12 +199,45 @@ impl<'a> ExpectedHops<'a> {
         let lost =
             (Code::PathBroken, format!("the packet leaves {here} and does not reach {there} ({}){unseen}", to.vtep));
         self.add(hop("underlay", there, should), to.node, lost, encapsulated(false));
+        let evidence = self.evidence;
+        if let Some(loss) = wireguard::loss(evidence, from, to).filter(|_| is_encrypted) {
+            self.firewall(to, format!("{there} accepts WireGuard from {here}"), "WireGuard", encapsulated(false));
+            return self.place_loss(loss, from, to);
+        }
         self.firewall(to, format!("{there} accepts VXLAN from {here}"), &format!("VXLAN from {here}"), unpacked);
         let is_unfiltered =
             self.evidence.report(to.node).is_some_and(|it| it.firewall.is_empty() && it.tables.is_empty());
         if let Some(last) = self.all.last_mut().filter(|_| is_unfiltered && !is_encrypted) {
             last.lost.1 += &format!("; a router may have changed its source, which has to be {}", from.vtep);
         }
+    }
+
+    /// Makes a packet that is lost inside the tunnel fail at the right one of the last three hops.
+    fn place_loss(&mut self, loss: Loss<'_>, from: &End, to: &End) {
+        let Loss { stage, at, code, mut message } = loss;
+        let rules = at.map(|end| self.rules(end.node)).unwrap_or_default();
+        let [.., tunnel, underlay, firewall] = &mut self.all[..] else { return };
+        let broken = match stage {
+            Stage::Tunnel => {
+                tunnel.test = Box::new(|_| false);
+                tunnel
+            }
+            Stage::Underlay => underlay,
+            Stage::Firewall => {
+                // WireGuard's packets have crossed, so the probe has too if it has entered the tunnel.
+                underlay.nodes = vec![from.node];
+                underlay.test = Box::new(|it| it.place() == Place::Tunnel && it.is_encapsulated && it.is_outgoing);
+                underlay.hop.saw = format!("WireGuard from {} arrives", from.host);
+                message += &format!("; {rules}");
+                firewall.hop.is = rules;
+                firewall
+            }
+        };
+        if stage != Stage::Tunnel && at.is_some_and(|end| end.node == from.node) {
+            broken.hop.should = format!("{} gets the answer of {} to its handshake", from.host, to.host);
+        }
+        broken.hop.host = at.map(|end| end.host.clone()).unwrap_or_default();
+        broken.lost = (code, message);
     }
 
     /// Adds the hops from a container to a link of its host that leads to other machines.

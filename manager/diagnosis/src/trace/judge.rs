@@ -226,6 +226,7 @@ impl<'a> Probe<'a> {
         for (at, expected) in hops.into_iter().enumerate() {
             let silent = expected.nodes.iter().find_map(|node| self.evidence.reports.get(node)?.as_ref().err());
             let (state, saw, fault) = match (seen(&expected), silent) {
+                (Some(_), _) if !expected.hop.saw.is_empty() => (OK, expected.hop.saw.clone(), None),
                 (Some(sighting), _) => (OK, sighted(sighting), None),
                 (None, Some(why)) => {
                     let host = Some(expected.hop.host.as_str()).filter(|host| !host.is_empty()).unwrap_or("a host");

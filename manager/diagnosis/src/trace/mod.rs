@@ -17,6 +17,7 @@ mod policy;
 mod route;
 pub mod url;
 mod verdict;
+mod wireguard;
 
 pub use destination::{Destination, Target};
 pub use end::End;
@@ -24,3 +25,4 @@ pub use evidence::Evidence;
 pub use judge::judge;
 pub use route::{Route, through_host_access, through_own_host};
 pub use verdict::Verdict;
+pub use wireguard::HANDSHAKE_CAPTURE;

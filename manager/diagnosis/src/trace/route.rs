@@ -490,6 +490,7 @@ impl Route {
             networks: self.shared_network().map(|it| it.id.0).into_iter().collect(),
             workloads: workloads.into_iter().collect(),
             addresses: remote.map(|it| it.address.to_string()).collect(),
+            peers: self.ends().chain(self.mesh_hosts().map(|it| it.0)).map(|end| end.vtep.clone()).collect(),
         }
     }
 }

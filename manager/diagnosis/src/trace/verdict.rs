@@ -3,7 +3,7 @@
 use shoal_common::finding::Code;
 use shoal_proto::pb;
 
-use super::end::End;
+use super::{end::End, wireguard::TRACE_AGAIN};
 use crate::show::count;
 
 // The states of a hop, as the reply spells them.
@@ -38,6 +38,11 @@ impl Verdict {
     pub fn silent_source(from: &End, why: &str) -> Self {
         let hop = hop("source", &from.host, format!("{} sends the packet", from.name));
         Self::broken(hop, Code::HostSilent, format!("{} cannot send it: {why}", from.host))
+    }
+
+    /// Whether a capture that lasts [`super::HANDSHAKE_CAPTURE`] would name the host at fault.
+    pub fn needs_longer_capture(&self) -> bool {
+        self.fault.as_ref().is_some_and(|(_, message)| message.ends_with(TRACE_AGAIN))
     }
 
     /// Puts these hops before the others.
