@@ -17,6 +17,9 @@ const MAX_MATRIX_SERVICES = 120;
 /** The map lists only this many networks and failed probes. */
 const MAX_LISTED = 12;
 
+/** @type {Record<string, string>} */
+const TRANSPORTS = { encrypted: 'paths encrypted', plain: 'paths in clear', waiting: 'paths not yet encrypted' };
+
 /**
  * @param {State} state
  * @param {Overview} overview
@@ -28,6 +31,7 @@ export function mapPage(state, overview) {
     count(overview.Services.length, 'service'),
     count(overview.AllTasks, 'task'),
     count(overview.Networks.length, 'network'),
+    TRANSPORTS[overview.Transport],
   );
   const top = heading('Cluster', summary, filterBox(route, 'Filter hosts, services, networks'));
   return [

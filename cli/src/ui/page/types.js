@@ -6,6 +6,7 @@
  * @property {string} Cluster
  * @property {number} TimeMs
  * @property {boolean} HasQuorum
+ * @property {string} Transport
  * @property {Host[]} Hosts
  * @property {Network[]} Networks
  * @property {Service[]} Services
