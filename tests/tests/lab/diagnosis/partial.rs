@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
 
-use super::{DETECTION_TIMEOUT, finds, overview, says, serve, sh, shoal, with_rule};
+use super::{DETECTION_TIMEOUT, finds, overview, paths::send_no_batches, says, serve, sh, shoal, with_rule};
 
 /// Runs the command of a finding, as a user would paste it.
 fn obey(lab: &Lab, finding: &Value) -> anyhow::Result<String> {
@@ -24,6 +24,7 @@ fn script(lab: &Lab, name: &str, flags: &str, script: &str) -> anyhow::Result<St
 fn partial_faults_are_named_and_write_nothing_to_the_log() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         lab.import("page")?;
+        send_no_batches(lab)?;
         shoal(lab, "network create -d overlay app")?;
         shoal(lab, "service create --name web --mode global --network app page idle")?;
         script(lab, "busy", "--limit-cpu 0.02", "while :; do :; done")?;

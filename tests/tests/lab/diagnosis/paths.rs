@@ -7,11 +7,19 @@ use shoal_tests::{Lab, Shape, eventually, in_lab};
 use super::{BROKEN, DETECTION_TIMEOUT, finds, overview, says, serve, sh, shoal, traces, with_rule};
 use crate::lab::random::SHAPE;
 
+/// The headers take 110 bytes, WireGuard pads to a multiple of 16, and the sizes of pings are 10 apart.
+const FITS_IN_1400: &str = "those of 1270 pass";
+
 fn begin(lab: &Lab) -> anyhow::Result<()> {
     lab.import("page")?;
     shoal(lab, "network create -d overlay --ipv6 app")?;
     serve(lab, "web", "w1", "--network app page idle")?;
     serve(lab, "api", "w2", "--network app -p 8080:80 page serve").map(drop)
+}
+
+/// A veth pair passes a batch of the tunnel's datagrams as one packet. A rule that stands for a wire must see each of them.
+pub(super) fn send_no_batches(lab: &Lab) -> anyhow::Result<()> {
+    lab.hosts().try_for_each(|host| sh(lab, host, "ip link set eth0 gso_max_segs 1").map(drop))
 }
 
 #[test]
@@ -52,8 +60,8 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
                 shown.status.code() == Some(BROKEN) && shown.stdout.lines().all(|line| line.len() <= 80),
                 "{shown}"
             );
-            // The routing mesh uses VXLAN too.
-            says(&traces(lab, "node:m1 node:w1:8080", "FirewallBlocks firewall w2")?, "w2 drops VXLAN from w1")?;
+            // The routing mesh uses the tunnel too.
+            says(&traces(lab, "node:m1 node:w1:8080", "FirewallBlocks firewall w2")?, "w2 drops WireGuard from w1")?;
             says(&traces(lab, "api web", "FirewallBlocks answer w2")?, "on the way back")
         })?;
         with_rule(lab, "w1", "output", "udp dport 4789 drop", || {
@@ -63,8 +71,9 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
         with_rule(lab, "w2", "prerouting", "iifname eth0 tcp dport 8080 drop", || {
             traces(lab, "node:m1 node:w1:8080", "")
         })?;
+        send_no_batches(lab)?;
         with_rule(lab, "w2", "input", "udp dport 4789 meta length gt 1400 drop", || {
-            says(&traces(lab, "web api:80", "PathNarrow size")?, "those of 1350 pass")
+            says(&traces(lab, "web api:80", "PathNarrow size")?, FITS_IN_1400)
         })?;
         with_rule(lab, "w2", "input", "meta length gt 1400 drop", || {
             says(&traces(lab, "node:m1 node:w1:8080", "PathNarrow size")?, "between w1 and w2")
@@ -87,13 +96,13 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
         traces(lab, "web api:80", "PathBroken underlay w2")?;
         sh(lab, "w1", &format!("ip neigh del {w2} dev eth0"))?;
 
-        shoal(lab, "network create -d overlay --opt encrypted --internal vault")?;
+        shoal(lab, "network create -d overlay --internal vault")?;
         serve(lab, "bank", "w1", "--network vault page idle")?;
         serve(lab, "safe", "w2", "--network vault page serve")?;
         traces(lab, "bank safe:80", "")?;
         traces(lab, "bank 192.0.2.1:80", "NoRoute source w1")?;
         with_rule(lab, "w2", "input", "meta l4proto udp drop", || {
-            traces(lab, "bank safe:80", "PathBroken underlay w2")
+            traces(lab, "bank safe:80", "FirewallBlocks firewall w2")
         })?;
 
         // The packet needs no daemon on its way. What cannot be seen is not called good.
@@ -109,7 +118,20 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
             .filter(|hop| hop["Host"] == "w2" && hop["Name"] != "listener");
         ensure!(of_w2.all(|hop| hop["State"] != "ok"), "{trace:#}");
         ensure!(sh(lab, "w2", "nft list tables; ss -0aH")? == tables);
-        Ok(())
+
+        // With plain VXLAN, the same rules name the same hosts.
+        lab.lab(["start", "w2"])?.success()?;
+        shoal(lab, "cluster update --encrypted=false")?;
+        eventually("both hosts send plain VXLAN", DETECTION_TIMEOUT, || {
+            let trace = traces(lab, "web api:80", "")?;
+            ensure!(trace.to_string().contains("in at eth0, in VXLAN"), "{trace:#}");
+            Ok(())
+        })?;
+        with_rule(lab, "w2", "input", "udp dport 4789 drop", || {
+            says(&traces(lab, "node:m1 node:w1:8080", "FirewallBlocks firewall w2")?, "w2 drops VXLAN from w1")
+        })?;
+        with_rule(lab, "w1", "output", "udp dport 4789 drop", || traces(lab, "web api:80", "PathBroken tunnel w1"))
+            .map(drop)
     })
 }
 
@@ -117,6 +139,7 @@ fn a_trace_names_the_hop_and_the_host_at_which_a_packet_is_lost() -> anyhow::Res
 fn hosts_notice_a_broken_path_by_themselves_and_replace_no_task() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         begin(lab)?;
+        send_no_batches(lab)?;
         // Its silence is its own business.
         serve(lab, "vpn", "m1", "--network app --sysctl net.ipv4.icmp_echo_ignore_all=1 page idle")?;
         let probed = eventually("both hosts have probed", DETECTION_TIMEOUT, || {
@@ -124,6 +147,7 @@ fn hosts_notice_a_broken_path_by_themselves_and_replace_no_task() -> anyhow::Res
             ensure!(overview["Networks"][0]["PathsPassed"] == 2, "{overview}");
             Ok(overview)
         })?;
+        ensure!(probed["Transport"] == "encrypted", "{probed}");
         finds(lab, &[])?;
 
         // The hook `prerouting` stands for a firewall between the hosts: Shoal does not read its rules.
@@ -138,7 +162,7 @@ fn hosts_notice_a_broken_path_by_themselves_and_replace_no_task() -> anyhow::Res
             Ok(())
         })?;
         with_rule(lab, "w2", "prerouting", "udp dport 4789 meta length gt 1400 drop", || {
-            says(&finds(lab, &["PathNarrow w1", "PathNarrow w2"])?[0], "those of 1350 pass")
+            says(&finds(lab, &["PathNarrow w1", "PathNarrow w2"])?[0], FITS_IN_1400)
         })?;
         finds(lab, &[])?;
         ensure!(overview(lab)?["Tasks"] == probed["Tasks"]);
