@@ -52,6 +52,7 @@ async fn ask(
         signing_request_der: CertificateParams::default().serialize_request(key)?.der().to_vec(),
         description: Some(description(number, address).into()),
         availability: pb::Availability::Active.into(),
+        is_direct: false,
     };
     let granted = CertificateAuthorityClient::new(channel).join(request).await?.into_inner();
     Ok(Identity::new(key.serialize_der(), granted.certificate_der, granted.ca_der)?)

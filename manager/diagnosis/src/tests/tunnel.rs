@@ -23,7 +23,9 @@ fn waiting() -> State {
     apply(&mut state, Command::SetEncrypted { is_on: true });
     for (node, vtep) in (1_u8..).zip(VTEPS) {
         let tunnel = HostTunnel { passes_trial: true, ..HostTunnel::with(PublicKey([node; 32])) };
-        describe(&mut state, node.into(), |it| (it.vtep, it.tunnel) = (vtep.parse().unwrap(), Some(tunnel)));
+        describe(&mut state, node.into(), |it| {
+            (it.vtep, it.tunnel, it.supports_mesh) = (vtep.parse().unwrap(), Some(tunnel), true)
+        });
     }
     state
 }

@@ -2,7 +2,8 @@
 
 use futures::{StreamExt as _, future::join_all, stream};
 use shoal_diagnosis::trace::{
-    Destination, End, Evidence, Route, Target, Verdict, judge, name, through_host_access, through_own_host,
+    Destination, End, Evidence, HANDSHAKE_CAPTURE, Route, Target, Verdict, judge, name, through_host_access,
+    through_own_host,
 };
 use shoal_proto::pb;
 use std::{collections::BTreeMap, time::Duration};
@@ -77,14 +78,19 @@ pub(super) async fn trace(
             if route.leaves_cluster() {
                 route.from.may_send_anywhere(rights)?;
             }
-            judge(&route, &gather(manager, &route, source).await)
+            match judge(&route, &gather(manager, &route, source.clone(), Duration::ZERO).await) {
+                verdict if verdict.needs_longer_capture() => {
+                    judge(&route, &gather(manager, &route, source, HANDSHAKE_CAPTURE).await)
+                }
+                verdict => verdict,
+            }
         }
         Err(verdict) => verdict,
     };
     Ok(verdict.after(hops).reply(shown))
 }
 
-async fn gather(manager: &Manager, route: &Route, mut source: Probes) -> Evidence {
+async fn gather(manager: &Manager, route: &Route, mut source: Probes, at_least: Duration) -> Evidence {
     let first_port = rand::random_range(PORT_BLOCKS) * 32;
     let known = &source;
     let opening = route.nodes().into_iter().map(|node| async move {
@@ -96,8 +102,11 @@ async fn gather(manager: &Manager, route: &Route, mut source: Probes) -> Evidenc
     });
     let captures = join_all(opening.collect::<Vec<_>>()).await;
     let request = route.probe_request(first_port);
-    let (results, mesh_results) =
-        tokio::join!(within(SOURCE_TIMEOUT, answer(source.probe(request))), probe_mesh(manager, route));
+    let (results, mesh_results, ()) = tokio::join!(
+        within(SOURCE_TIMEOUT, answer(source.probe(request))),
+        probe_mesh(manager, route),
+        tokio::time::sleep(at_least)
+    );
     let results = results.map(|reply| reply.results);
     let reports = captures
         .into_iter()

@@ -150,7 +150,7 @@ impl Stage {
             secret: token.secret.clone(),
             signing_request_der,
             description: Some(description(name, control_addr).into()),
-            availability: pb::Availability::Unspecified.into(),
+            ..Default::default()
         };
         let certificate = CertificateAuthorityClient::new(channel).join(request).await?.into_inner();
         let identity = Identity::new(key, certificate.certificate_der, certificate.ca_der).unwrap();
