@@ -7,13 +7,17 @@ use std::{
     env,
     io::Read,
     net::SocketAddr,
+    path::Path,
     process::{Command, Stdio},
     thread,
     time::{Duration, Instant},
 };
 
 use super::{layout::Layout, name::HostName, state::State};
-use crate::failure::{Exit, Failure};
+use crate::{
+    failure::{Exit, Failure},
+    out,
+};
 
 /// How long one command may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,7 +31,7 @@ pub(super) fn form(layout: &Layout, state: &State) -> Result<(), Failure> {
     let Some(first) = hosts.next().filter(|h| h.role() == Role::Manager) else {
         return Err(Failure::usage("a cluster needs a manager: give --managers 1 or more, or --no-cluster"));
     };
-    shoal(layout, first, &["init", "--advertise-addr", &state.address(first).to_string()])?;
+    init(layout, state, first)?;
     let token = |role: &str| shoal(layout, first, &["join-token", "--quiet", role]).map(|t| t.trim().to_owned());
     let (manager, worker) = (token("manager")?, token("worker")?);
     let remote = SocketAddr::new(state.address(first), DEFAULT_PORT).to_string();
@@ -57,6 +61,18 @@ pub(super) fn form(layout: &Layout, state: &State) -> Result<(), Failure> {
     }
 }
 
+fn init(layout: &Layout, state: &State, host: HostName) -> Result<(), Failure> {
+    let address = state.address(host).to_string();
+    if shoal_tunnel::is_available() || Path::new("/sys/module/wireguard").exists() {
+        // The daemon's own program gives the cluster the defaults of its release.
+        return run(state.daemon_of(host), layout, host, &["init", "--advertise-addr", &address]).map(drop);
+    }
+    out::note(
+        "the lab's cluster is not encrypted: the kernel module wireguard is not loaded, and this user cannot open /dev/net/tun",
+    );
+    shoal(layout, host, &["init", "--advertise-addr", &address, "--encrypted=false"]).map(drop)
+}
+
 fn nodes(text: &str) -> Result<Vec<Row>, Failure> {
     let node = |line: &str| serde_json::from_str(line);
     let bad = |e| Failure::new(Exit::General, format!("cannot parse the output of 'node ls': {e}"));
@@ -84,9 +100,13 @@ fn missing(nodes: &[Row], state: &State) -> String {
 
 /// Runs this program against a host's daemon, and returns its stdout.
 fn shoal(layout: &Layout, host: HostName, args: &[&str]) -> Result<String, Failure> {
+    run(&env::current_exe()?, layout, host, args)
+}
+
+fn run(program: &Path, layout: &Layout, host: HostName, args: &[&str]) -> Result<String, Failure> {
     let what = args.iter().take_while(|arg| !arg.starts_with('-')).copied().collect::<Vec<_>>().join(" ");
     let failed = |why: String| Failure::new(Exit::General, format!("'shoal {what}' on {host}: {why}"));
-    let mut child = Command::new(env::current_exe()?)
+    let mut child = Command::new(program)
         .args(args)
         .env("SHOAL_HOST", layout.socket(host))
         .stdin(Stdio::null())
