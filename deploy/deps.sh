@@ -50,6 +50,7 @@ missing_for_short() {
     have ping || echo iputils-ping
     have sysctl || echo procps
     have strace || echo strace
+    have tcpdump || echo tcpdump
     have perl || echo perl
     have python3 || echo python3-minimal
     have git || echo git
@@ -79,7 +80,6 @@ missing_for_test() {
     have buildah || echo buildah
     have gunicorn || echo gunicorn
     [ -x /usr/bin/node ] || echo nodejs
-    have tcpdump || echo tcpdump
     have htpasswd || echo apache2-utils
     have openssl || echo openssl
     have getfattr || echo attr

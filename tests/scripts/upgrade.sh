@@ -2,6 +2,7 @@
 # Upgrades a lab of three managers and two workers, host by host: upgrade.sh [OLD [NEW_PROGRAM]]. OLD is a program, or a
 # commit that is built first; by default the last release. NEW_PROGRAM is by default a build of this checkout.
 # The first lab has an object of each kind. In the second, clients write and ask for pages meanwhile. In the third, PostgreSQL gets rows.
+# Further labs of release 0.4 get their transport behind firewalls, while connections stay open.
 # The exit status is 0 if no object, write or row was lost, no request failed, and no task was restarted.
 #
 # upgrade.sh --build: builds only the program to which the tests upgrade (target/quick/shoal-next). It is this version with
@@ -31,7 +32,9 @@ old=${1:-0aa9f90b}
 [ -f "$old" ] || old=$(tests/scripts/release.sh --build "$old")
 build_program --quiet --example upgrade
 "$built/examples/upgrade" "$old" "${2:-$built/shoal}"
+tests=(lab::marks::postgres lab::project_files)
+[[ $("$old" version 2>/dev/null) != *"feature level 8)"* ]] || tests+=(lab::encrypted::upgrades)
 # Only a release with `up` can deploy the database.
 ! "$old" up --help >/dev/null 2>&1 ||
     SHOAL_TEST_RELEASE=$(realpath "$old") SHOAL_TEST_PROGRAM=$(realpath "${2:-$built/shoal}") \
-        in_build test --quiet --test it -- --ignored lab::marks::postgres lab::project_files
+        in_build test --quiet --test it -- --ignored "${tests[@]}"

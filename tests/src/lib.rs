@@ -28,6 +28,7 @@ pub mod runtimes;
 mod scenario;
 mod storage;
 mod terminal;
+mod underlay;
 mod upgrade;
 mod wait;
 
@@ -38,5 +39,6 @@ pub use output::Output;
 pub use scenario::{Scenario, in_ipv6_lab, in_lab, in_lab_without_cluster, in_rootless_lab, in_shared_lab};
 pub use storage::Storage;
 pub use terminal::{Mode, Terminal};
+pub use underlay::{Capture, canary};
 pub use upgrade::{Check, Report, Upgrade};
 pub use wait::eventually;

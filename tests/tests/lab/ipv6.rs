@@ -1,7 +1,7 @@
 //! A cluster whose hosts reach each other over IPv6 only. Its containers still have IPv4.
 
 use anyhow::{Context as _, ensure};
-use shoal_tests::{Lab, Shape, eventually, in_ipv6_lab};
+use shoal_tests::{Capture, Lab, Shape, canary, eventually, in_ipv6_lab};
 use std::time::Duration;
 
 const M1: &str = "fd5a:10ab::b";
@@ -53,23 +53,35 @@ fn publishes(lab: &Lab) -> anyhow::Result<()> {
     eventually("the port answers", Duration::from_secs(10), || {
         lab.exec("w1", ["curl", "-gsS", "--fail", "--max-time", "3", &url])?.success()
     })?;
-    // 1500 bytes less Ethernet, IPv6, UDP and VXLAN headers.
-    lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "green"])?.success()?;
-    let mtu = ["run", "--rm", "--network", "green", "page", "cat", "/sys/class/net/eth0/mtu"];
-    let mtu = lab.shoal("m1", mtu)?.success()?;
-    ensure!(mtu.trim() == "1430", "{mtu}");
     Ok(())
 }
 
+/// Leaves the cluster plain.
 fn encrypts(lab: &Lab) -> anyhow::Result<()> {
-    lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "--opt", "encrypted", "safe"])?.success()?;
-    lab.shoal("w2", ["run", "-d", "--name", "far", "--network", "safe", "page", "idle"])?.success()?;
-    // WireGuard takes 80 bytes more. The ping fills the rest.
-    let ask = "cat /sys/class/net/eth0/mtu && ping -c 1 -W 2 -s 1322 far";
-    let said = eventually("the other host answers", Duration::from_secs(30), || {
-        lab.shoal("m1", ["run", "--rm", "--network", "safe", "page", "sh", "-c", ask])?.success()
-    })?;
-    ensure!(said.starts_with("1350\n"), "{said}");
+    lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "green"])?.success()?;
+    lab.shoal("w2", ["run", "-d", "--name", "far", "--network", "green", "page", "serve"])?.success()?;
+    lab.shoal("m1", ["run", "-d", "--name", "near", "--network", "green", "page", "idle"])?.success()?;
+    let talk = |mtu_bytes: u32| {
+        // The ping fills a packet.
+        let script = format!(
+            "grep -x {mtu_bytes} /sys/class/net/eth0/mtu; ping -c 1 -W 2 -s {} far; timeout 2 wget -qO- 'http://far/?{}'",
+            mtu_bytes - 28,
+            canary("overlay")
+        );
+        let url = format!("http://[{M1}]:8080/?{}", canary("mesh"));
+        eventually("the other host answers", Duration::from_secs(30), || {
+            lab.shoal("m1", ["exec", "near", "sh", "-ec", &script])?.success()?;
+            lab.exec("m1", ["curl", "-gsS", "--fail", "--max-time", "3", &url])?.success()
+        })
+    };
+    let capture = Capture::start(lab)?;
+    // 1500 bytes less 70 for VXLAN over IPv6, and 80 for WireGuard.
+    talk(1350)?;
+    capture.has_no_canary()?;
+    lab.shoal("m1", ["cluster", "update", "--encrypted=false"])?.success()?;
+    talk(1430)?;
+    let seen = capture.in_clear()?;
+    ensure!(seen.iter().eq(["mesh", "overlay"]), "a plain cluster shows only {seen:?}");
     Ok(())
 }
 

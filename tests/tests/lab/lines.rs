@@ -1,4 +1,5 @@
-//! Workers that accept no TCP connection: w1 has a firewall, and w2 is behind a router that masquerades.
+//! Workers that accept no TCP connection: w1 has a firewall, and w2 is behind a router that masquerades. The only open ports
+//! are UDP 4789, and TCP 2377 of the managers.
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
@@ -12,7 +13,11 @@ const MANAGERS: [&str; 2] = ["m1", "m2"];
 const WORKERS: [&str; 2] = ["w1", "w2"];
 
 const FIREWALL: &str = r#"table inet closed {
-    chain in { type filter hook input priority filter; iifname "eth0" tcp flags & (syn | ack) == syn drop; }
+    chain in {
+        type filter hook input priority filter; policy drop
+        iifname != "eth0" accept; ct state { established, related } accept; meta l4proto { icmp, icmpv6 } accept
+        udp dport 4789 accept
+    }
 }"#;
 const ROUTER: &str = "
 ip address add 192.168.7.1/24 dev br0
@@ -42,7 +47,21 @@ fn workers_that_accept_no_connection_are_entered_and_released_to_from_every_mana
             }
             release(lab, worker).with_context(|| format!("a release on {worker}"))?;
         }
+        shoal(lab, "m1", "network create -d overlay --attachable blue")?;
+        shoal(
+            lab,
+            "m1",
+            "service create --name home --constraint node.hostname==w2 --network blue -p 8080:80 page serve",
+        )?;
+        for host in ["m1", "w1"] {
+            shoal(lab, host, "run -d --name asker --network blue page idle")?;
+        }
+        w2_serves(lab)?;
+        let refused = lab.shoal("m1", ["cluster", "update", "--encrypted=false"])?;
+        ensure!(!refused.status.success() && refused.stderr.contains("behind NAT: w2"), "{refused}");
+
         lab.at_switch(["conntrack", "-F"])?.success()?;
+        w2_serves(lab).context("after its router has forgotten it")?;
         for manager in MANAGERS {
             eventually("w2 is entered after its router has forgotten it", SETTLE_TIMEOUT, || {
                 enter(lab, manager, "w2")
@@ -58,6 +77,10 @@ fn shoal(lab: &Lab, host: &str, line: &str) -> anyhow::Result<String> {
 
 fn form_cluster(lab: &Lab) -> anyhow::Result<()> {
     lab.exec("w1", ["nft", FIREWALL])?.success()?;
+    for manager in MANAGERS {
+        lab.exec(manager, ["nft", FIREWALL])?.success()?;
+        lab.exec(manager, ["nft", "add rule inet closed in tcp dport 2377 accept"])?.success()?;
+    }
     lab.at_switch(["sh", "-ec", ROUTER])?.success()?;
     lab.exec("w2", ["sh", "-ec", AT_HOME])?.success()?;
     // A veth leaves checksums open, and the router's NAT then miscalculates them.
@@ -74,6 +97,17 @@ fn form_cluster(lab: &Lab) -> anyhow::Result<()> {
         let dialled =
             lab.exec("m1", ["curl", "-s", "--noproxy", "*", "-m", "0.5", &format!("http://{address}:2377")])?;
         ensure!(dialled.status.code() == Some(28), "the port does not drop packets: {dialled}");
+    }
+    Ok(())
+}
+
+/// Other hosts begin the connections: on the overlay, and through the routing mesh.
+fn w2_serves(lab: &Lab) -> anyhow::Result<()> {
+    for (host, address) in [("m1", M1), ("w1", "172.31.0.101")] {
+        let ask = format!(
+            "shoal exec asker timeout 2 wget -qO- http://home/; curl -sSf --noproxy '*' -m 2 http://{address}:8080/"
+        );
+        eventually(&format!("w2 answers {host}"), SETTLE_TIMEOUT, || lab.exec(host, ["sh", "-ec", &ask])?.success())?;
     }
     Ok(())
 }
@@ -117,7 +151,7 @@ fn release(lab: &Lab, worker: &str) -> anyhow::Result<()> {
     ensure!(new != old, "{old} still runs");
     let page = format!("curl -sSfk --noproxy '*' -m 2 --resolve {worker}.test:443:{M1} https://{worker}.test/");
     eventually("the route leads to the new task", SETTLE_TIMEOUT, || {
-        let said = lab.exec("m2", ["sh", "-ec", &page])?.success()?;
+        let said = lab.exec("m1", ["sh", "-ec", &page])?.success()?;
         ensure!(said.trim() == name, "{said}");
         Ok(())
     })?;

@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use serde_json::json;
-use shoal_tests::{Lab, Shape, eventually, in_lab, runtimes::Plugin};
+use shoal_tests::{Capture, Lab, Shape, canary, eventually, in_lab, runtimes::Plugin};
 
 use super::{SETTLE_TIMEOUT, members, places};
 
@@ -26,7 +26,7 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
         lab.import("page")?;
         let service = "service create -q --no-resolve-image --update-monitor 0s --constraint node.role==manager";
         let create = format!(
-            "shoal network create -d overlay --attachable -o encrypted --subnet 10.20.0.0/24 --subnet fd20::/64 blue
+            "shoal network create -d overlay --attachable --subnet 10.20.0.0/24 --subnet fd20::/64 blue
              shoal network create -d overlay --attachable red
              shoal {service} --name web --network blue page serve"
         );
@@ -71,11 +71,11 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
         }
         sh(lab, "w1", "ip route del 10.20.0.0/24")?;
         answers(lab, "w1", &curl(&web))?;
-        // This network has neither encryption nor a VIP, which both take other paths through the kernel.
-        let plain = "shoal network create -d overlay --attachable -o host-access --subnet 10.21.0.0/24 plain
-                     shoal run -d --network plain --ip 10.21.0.9 page serve";
-        sh(lab, "m1", plain)?;
-        sh(lab, "w1", "shoal run -d --network plain page idle")?;
+        // This network has no VIP, which takes another path through the kernel.
+        let bare = "shoal network create -d overlay --attachable -o host-access --subnet 10.21.0.0/24 bare
+                     shoal run -d --network bare --ip 10.21.0.9 page serve";
+        sh(lab, "m1", bare)?;
+        sh(lab, "w1", "shoal run -d --network bare page idle")?;
         answers(lab, "w1", &curl("10.21.0.9"))?;
         let pulled = sh(lab, "w1", "! shoal image pull 10.21.0.9:80/page")?;
         ensure!(pulled.contains("no registry is asked on an overlay"), "{pulled}");
@@ -116,6 +116,32 @@ fn a_host_reaches_its_overlay_and_lets_nobody_else_in() -> anyhow::Result<()> {
         answers(lab, "w1", &curl(&web))?;
         sh(lab, "m1", "shoal network update --host-access=false blue")?;
         answers(lab, "w1", &closed)?;
-        sh(lab, "w1", "ip netns pids pod | xargs kill").map(drop)
+        sh(lab, "w1", "ip netns pids pod | xargs kill")?;
+        a_guest_keeps_its_mtu_when_the_cluster_is_encrypted(lab)
     })
+}
+
+/// The runtime's link cannot follow, so the guest's largest packets cross the tunnel in fragments.
+fn a_guest_keeps_its_mtu_when_the_cluster_is_encrypted(lab: &Lab) -> anyhow::Result<()> {
+    let tunnel = "nsenter --net=/run/shoal/netns/tunnel ip link show wg0";
+    let on_both = |script: &str| ["m1", "w1"].into_iter().try_for_each(|host| answers(lab, host, script).map(drop));
+    sh(lab, "m1", "shoal cluster update --encrypted=false")?;
+    on_both(&format!("! {tunnel}"))?;
+    let w1 = Plugin::on(lab, "w1");
+    w1.create("wide")?;
+    w1.add("wide", &w1.config("bare", &json!({}))?)?;
+    let in_clear = || {
+        let capture = Capture::start(lab)?;
+        answers(lab, "w1", "ip netns exec wide ping -M do -c 1 -W 2 -s 1422 10.21.0.9")?;
+        answers(lab, "w1", &format!("ip netns exec wide {}", curl(&format!("10.21.0.9/?{}", canary("guest")))))?;
+        answers(lab, "w1", &curl(&format!("10.21.0.9/?{}", canary("host"))))?;
+        capture.in_clear()
+    };
+    let seen = in_clear()?;
+    ensure!(seen.iter().eq(["guest", "host"]), "a plain cluster shows only {seen:?}");
+    sh(lab, "m1", "shoal cluster update --encrypted")?;
+    on_both(tunnel)?;
+    let seen = in_clear()?;
+    ensure!(seen.is_empty(), "{seen:?} cross the hosts' network in clear");
+    Ok(())
 }
