@@ -49,6 +49,7 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         show()
     })?;
+    upgrade.until_encrypted()?;
     let (_stage, report) = upgrade.report()?;
     println!("{report}");
     Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

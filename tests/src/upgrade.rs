@@ -14,6 +14,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize;
+use shoal_common::Level;
 
 use crate::{
     Output, eventually,
@@ -23,11 +24,16 @@ use crate::{
 
 /// Until the next host may be upgraded: an election, or the time that a manager takes to catch up.
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a request may wait for its connection.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same in a cluster that switches to its tunnels after the upgrade.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(6);
 const CLIENTS: usize = 2;
 const SERVICES: [&str; 3] = ["web", "client", "front"];
 
 /// Asks for pages by VIP (the first argument), by name, and by published port on a host without a task and on one with a
-/// task. Prints a line for each answer. Like glibc, it asks for a name twice, 5 s each.
+/// task. Prints a line for each answer. Like glibc, it asks for a name twice, 5 s each. The last argument is the timeout of
+/// a connection, in seconds.
 const ASK: &str = r#"use IO::Socket::INET; use Time::HiRes qw(time sleep); use POSIX qw(strftime); $| = 1;
 sub resolved {
     my $query = pack("n6", $$ & 0xffff, 0x100, 1, 0, 0, 0) . "\x03web\x00" . pack("n2", 1, 1);
@@ -43,7 +49,7 @@ sub resolved {
 sub ask {
     my ($way, $address, $port) = @_;
     my $begin = time;
-    my $socket = $address && IO::Socket::INET->new(PeerAddr => $address, PeerPort => $port, Timeout => 5);
+    my $socket = $address && IO::Socket::INET->new(PeerAddr => $address, PeerPort => $port, Timeout => $ARGV[3]);
     my $why = $!;
     print $socket "GET / HTTP/1.0\r\n\r\n" if $socket;
     my $page = $socket ? join("", <$socket>) : "";
@@ -113,7 +119,8 @@ impl Upgrade {
         user.run("m1", &[&front[..], &place].concat().join(" "))?.success()?;
         user.run("m1", "service create --name spare page idle")?.success()?;
         let tasks = processes(&stage)?;
-        let requests = Requests::start(&stage)?;
+        let switches = level_of(old)? < Level::V0_5;
+        let requests = Requests::start(&stage, if switches { SWITCH_TIMEOUT } else { CONNECT_TIMEOUT })?;
         let load = stage.load(0, CLIENTS)?;
         let (old, new) = (old.to_owned(), new.to_owned());
         Ok(Self { stage, old, new, load, requests, tasks, begun: Instant::now() })
@@ -158,6 +165,17 @@ impl Upgrade {
             ensure!(check.ready, "{check:?}");
             Ok(check)
         })
+    }
+
+    /// Waits until the cluster is encrypted, and until a request that the switch has stalled has its result.
+    pub fn until_encrypted(&self) -> anyhow::Result<()> {
+        eventually("the cluster is encrypted", READY_TIMEOUT, || {
+            let info = self.shoal("m1", &["info"])?.success()?;
+            ensure!(info.contains("VXLAN inside WireGuard"), "{info}");
+            Ok(())
+        })?;
+        thread::sleep(SWITCH_TIMEOUT * 2);
+        Ok(())
     }
 
     /// The answer of the first manager that gives one.
@@ -232,6 +250,13 @@ impl fmt::Display for Report {
     }
 }
 
+/// The highest feature level that a program knows.
+fn level_of(program: &Path) -> anyhow::Result<Level> {
+    let said = String::from_utf8(Command::new(program).arg("version").output()?.stdout)?;
+    let level = said.split("feature level ").nth(1).and_then(|rest| rest.split(')').next()?.parse().ok());
+    Ok(Level(level.unwrap_or_default()))
+}
+
 /// The first process of each task, by the task's id.
 fn processes(stage: &Stage) -> anyhow::Result<BTreeMap<String, u32>> {
     eventually("all tasks run", READY_TIMEOUT, || {
@@ -254,14 +279,14 @@ struct Requests {
 }
 
 impl Requests {
-    fn start(stage: &Stage) -> anyhow::Result<Self> {
+    fn start(stage: &Stage, timeout: Duration) -> anyhow::Result<Self> {
         let client = stage.tasks("client")?.into_iter().next().context("no client runs")?;
         let vip = stage.vip("web")?;
         let address = |host| stage.shoal("m1", &["node", "inspect", host, "--format", "{{.Status.Addr}}"]);
         let (far, near) = (address("m1")?, address("w1")?);
         let mut child = Command::new("nsenter")
             .args(["-t", &stage.process(&client)?.to_string(), "-n", "--", "perl", "-e", ASK])
-            .args([vip.trim(), far.trim(), near.trim()])
+            .args([vip.trim(), far.trim(), near.trim(), &timeout.as_secs().to_string()])
             .stdout(Stdio::piped())
             .spawn()?;
         let output = child.stdout.take().context("it has an output")?;

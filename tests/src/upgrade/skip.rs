@@ -1,12 +1,12 @@
 //! An upgrade from a release before the last one. The managers take no writes meanwhile, but containers must serve throughout.
 
-use std::{path::Path, process::Command};
+use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_common::Level;
 
-use super::{READY_TIMEOUT, Report, Upgrade};
+use super::{READY_TIMEOUT, Report, Upgrade, level_of};
 use crate::{eventually, release::cluster::User};
 
 type Way = fn(&Upgrade) -> anyhow::Result<()>;
@@ -14,9 +14,7 @@ type Way = fn(&Upgrade) -> anyhow::Result<()>;
 impl Upgrade {
     /// Whether a cluster of this program is below [`Level::OLDEST`].
     pub fn skips_a_release(old: &Path) -> anyhow::Result<bool> {
-        let said = String::from_utf8(Command::new(old).arg("version").output()?.stdout)?;
-        let level = said.split("feature level ").nth(1).and_then(|rest| rest.split(')').next()?.parse().ok());
-        Ok(Level(level.unwrap_or_default()) < Level::OLDEST)
+        Ok(level_of(old)? < Level::OLDEST)
     }
 
     /// Tries each way in a cluster of its own, and shows what the clients have seen.
