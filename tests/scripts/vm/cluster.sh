@@ -5,11 +5,12 @@
 # --systemd runs it all on Debian with systemd, where install.sh installs the package. SUITE=trixie takes Debian 13.
 # Before that it runs servers.sh, once with ufw and once with firewalld.
 # --arm64 makes w1 a machine with arm64, which runs the program of this package (`package.sh --arm64`).
+# The tunnels of m1 and w1 are the kernel's WireGuard, and that of m2 is in user space.
 # Each check prints a line, and the last line counts them. The machines, their network and their disks live in
 # namespaces of this script, so nothing is left when it ends, however it ends.
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../../.." && pwd)
-short= systemd= arm_package=
+short= systemd= arm_package= without_wireguard=m2
 case ${1:-} in
     --short) short=$1 slowdown=3 patience=3; shift ;;
     # An emulated Debian takes minutes to boot.
@@ -74,6 +75,23 @@ outside() {
 }
 check "the published port answers from outside, on each machine" outside
 
+echo "== both kinds of tunnel"
+has_tunnel() {
+    local kind=wireguard
+    [ "$1" != "$without_wireguard" ] || kind=tun
+    on "$1" sh -c "nsenter --net=/run/shoal/netns/tunnel ip -details link show wg0 | grep '^ *$kind '"
+}
+check "m1 and w1 have the kernel's WireGuard, and m2 has a process" all has_tunnel
+check "one task on w1, with a port and a route, and without a network" ask service create --detach --name lone \
+    --constraint node.hostname==w1 -p 8083:80 --route lone.test:80 demo:1 serve
+through() {
+    local ip=192.0.2.${number[$1]}
+    curl -sS --fail --fail-early --max-time 15 --insecure --noproxy '*' --resolve "lone.test:443:$ip" "http://$ip:8083/" https://lone.test/
+}
+forwarded() { hosts="m1 m2" all through; }
+check "m1 and m2 pass requests on to it, through the mesh and through their proxies" within 60 forwarded
+check "it is removed" ask service rm lone
+
 echo "== a host reboots"
 shut_down w1
 start w1
@@ -92,8 +110,16 @@ manager=m1 hosts="m1 m2 w1"
 check "m1 has power again, and votes" within 120 vote
 [ -z "$short" ] || finish
 
-echo "== one task behind an encrypted network, a floating address and a policy"
-check "an encrypted overlay" ask network create -d overlay --opt encrypted sealed
+echo "== the cluster switches to plain VXLAN, and back"
+has_mtu() { each sh -c "shoal exec client-\$(hostname) grep -x $1 /sys/class/net/eth0/mtu"; }
+for step in false:1450 true:1390; do
+    check "--encrypted=${step%:*}" within 60 ask cluster update "--encrypted=${step%:*}"
+    check "the containers have an MTU of ${step#*:}" within 60 has_mtu "${step#*:}"
+    check "all replicas answer, from each machine" within 60 answers web
+done
+
+echo "== one task behind a floating address and a policy"
+check "a second overlay" ask network create -d overlay sealed
 # shellcheck disable=SC2016
 tell='mkdir /www/cgi-bin; printf "#!/bin/sh\necho; echo \$REMOTE_ADDR" >/www/cgi-bin/client; chmod +x /www/cgi-bin/client; exec serve'
 for at in 8081:blue 8082:sealed; do

@@ -8,6 +8,8 @@ for word in $(cat /proc/cmdline); do
         number=*) number=${word#*=} ;;
         bare) bare=yes ;;
         nat) nat=yes ;;
+        # Without udev, /dev/net/tun exists only once its module is loaded.
+        module_blacklist=wireguard) modprobe tun ;;
     esac
 done
 modprobe virtio_net

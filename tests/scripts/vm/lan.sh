@@ -3,7 +3,7 @@
 # the script ends, however it ends. The caller sets `repo`, and `shoal`, the path of the program. If it sets `systemd`,
 # the machines have a whole Debian, on which install.sh installs the package; with `systemd=bare`, the caller runs it.
 # `hosts` may name fewer machines than m1, m2 and w1. If `arm_package` is the path of a package for arm64, w1 has that
-# architecture.
+# architecture. The kernel of the machine that `without_wireguard` names refuses that module.
 
 script=$(basename "$0" .sh)
 shoal=$(realpath "$shoal")
@@ -60,6 +60,7 @@ start() {
     local n=${number[$1]} machine=("${machine[@]}") append=$append
     local now=$((began + (EPOCHSECONDS - began) / slowdown + ${days:-0} * 86400))
     [ -z "${arm_package:-}" ] || [ "$1" != w1 ] || machine=("${arm_machine[@]}") append=$arm_append
+    [ "$1" != "${without_wireguard:-}" ] || append+=" module_blacklist=wireguard"
     "${machine[@]}" -append "$append name=$1 number=$n" -smp 1 -m 1024 -serial "file:$work/$1.kernel" \
         -chardev "file,id=out,path=$work/$1.log,append=on" -device virtconsole,chardev=out \
         -drive "file=$work/$1.disk,format=raw,if=virtio" "${files_drive[@]}" -rtc "base=$(date -u -d "@$now" +%FT%T)" \
