@@ -1,4 +1,4 @@
-# TCP between two lab hosts: over a plain overlay, an encrypted one, and a WireGuard link as `wg` sets it up.
+# TCP between two lab hosts: over an overlay with each transport of the cluster, and over a WireGuard link as `wg` sets it up.
 # If the kernel has no WireGuard, that link is wireguard-go's. `tests/scripts/bench.sh encrypted` runs this.
 set -eu
 export PATH=/files:$PATH
@@ -11,15 +11,13 @@ work=$(mktemp -d)
 trap 'shoal lab down; rm -r "$work"' EXIT
 trap 'exit 130' INT TERM
 tar -chf "$work/image.tar" -C / bin/busybox
-on m1 shoal network create -d overlay --attachable --subnet 10.1.0.0/24 plain >/dev/null
-on m1 shoal network create -d overlay --attachable --subnet 10.2.0.0/24 --opt encrypted encrypted >/dev/null
+on m1 shoal network create -d overlay --attachable --subnet 10.1.0.0/24 blue >/dev/null
 (umask 077; wg genkey >"$work/m1.key"; wg genkey >"$work/w1.key")
 
 # furnish HOST NUMBER OTHER ADDRESS: its container and its WireGuard link have the addresses 10.*.0.NUMBER.
 furnish() {
     on "$1" shoal image import "$work/image.tar" idle
-    on "$1" shoal run -d --name "end-$1" --network plain --ip "10.1.0.$2" idle /bin/busybox sleep 86400
-    on "$1" shoal network connect --ip "10.2.0.$2" encrypted "end-$1"
+    on "$1" shoal run -d --name "end-$1" --network blue --ip "10.1.0.$2" idle /bin/busybox sleep 86400
     on "$1" sh -ec "ip link add wg0 type wireguard 2>/dev/null || wireguard-go wg0 2>/dev/null
         wg set wg0 listen-port 51820 private-key $work/$1.key \
             peer $(wg pubkey <"$work/$3.key") endpoint $4:51820 allowed-ips 10.3.0.0/24
@@ -39,7 +37,16 @@ rate() {
     shift
     on m1 "$@" iperf3 --client "$to" --time 2 --format m | awk '/receiver/ { print $7 }' | grep .
 }
-until rate 10.2.0.12 $client >/dev/null; do sleep 1; done
+
+# overlay ENCRYPTED MTU: switches the cluster, and prints the rate once both hosts have followed.
+overlay() {
+    on m1 shoal cluster update "--encrypted=$1" >/dev/null
+    for end in m1 w1; do
+        until on $end shoal exec "end-$end" /bin/busybox grep -qx "$2" /sys/class/net/eth0/mtu; do sleep 0.2; done
+    done
+    until on m1 shoal exec end-m1 /bin/busybox ping -c 1 -W 1 10.1.0.12 >/dev/null; do sleep 0.2; done
+    rate 10.1.0.12 $client
+}
 
 # row NAME EXPRESSION
 row() {
@@ -50,8 +57,8 @@ row() {
 # table TITLE
 table() {
     for _ in $(seq $rounds); do
-        plain=$(rate 10.1.0.12 $client)
-        encrypted=$(rate 10.2.0.12 $client)
+        plain=$(overlay false 1450)
+        encrypted=$(overlay true 1390)
         wireguard=$(rate 10.3.0.12)
         echo "$plain $encrypted $wireguard"
     done >"$work/rates"

@@ -5,7 +5,7 @@
 #   tests/scripts/bench.sh                                    the small benchmarks of the crates, then every row below
 #   tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
 #   tests/scripts/bench.sh ROW… --against PROGRAM [--rounds N]  these rows of two builds in turns: their ratios, with the spread
-#   tests/scripts/bench.sh encrypted [--vm]                   an encrypted overlay beside WireGuard; --vm: under Debian's kernel
+#   tests/scripts/bench.sh encrypted [--vm]                   both transports beside WireGuard; --vm: under Debian's kernel
 #   tests/scripts/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory
 #   tests/scripts/bench.sh proxy                              the proxy of routes beside nginx, HAProxy, Caddy and Traefik
 #   tests/scripts/bench.sh snapshots                          how long a snapshot freezes PostgreSQL with 0.5 GB under pgbench
