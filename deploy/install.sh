@@ -50,6 +50,13 @@ preflight() {
             broken "the kernel has no module $module: install the distribution's own kernel, with all its modules"
         fi
     done
+    if module wireguard; then
+        ok "kernel module wireguard"
+    elif [ -c /dev/net/tun ]; then
+        ok "/dev/net/tun, for WireGuard in user space"
+    else
+        warn "the kernel has neither the module wireguard nor /dev/net/tun, so this host fits only a cluster with --encrypted=false"
+    fi
     if [ -d /proc/sys/net/ipv6 ]; then
         ok "IPv6"
     else
@@ -76,7 +83,7 @@ preflight() {
     fi
     for firewall in firewalld ufw; do
         if systemctl -q is-active $firewall 2>/dev/null; then
-            warn "$firewall runs: let it accept TCP 2377 and UDP 4789, 14789 and 14790 of other hosts, TCP 80 and 443 for routes, and the ports that you publish"
+            warn "$firewall runs: let it accept UDP 4789 of other hosts, on a manager also TCP 2377, and then TCP 80 and 443 for routes, and the ports that you publish"
         fi
     done
     [ $works = yes ] || fail "this host cannot run Shoal"

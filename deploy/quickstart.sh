@@ -163,6 +163,24 @@ isolated() {
 }
 check "red, with the same subnet, neither knows nor reaches web" isolated
 
+echo "== between the hosts"
+# A lab is plain if its user has neither the kernel's WireGuard nor /dev/net/tun.
+if grep -q 'plain VXLAN' <<<"$(ask info)"; then
+    echo "      this lab cannot encrypt, so it has no tunnel to show"
+else
+    in_tunnel() { on "$1" nsenter --net=/run/shoal/netns/tunnel "${@:2}"; }
+    tunnelled() {
+        local h links sent
+        for h in $hosts; do
+            links=$(in_tunnel "$h" ip -json -stats link) || return 1
+            sent=$(jq -er '[.[] | select(.ifname != "lo" and any(.flags[]; . == "UP"))] | select(map(.ifname) == ["wg0"])
+                | .[0].stats64.tx.packets | select(. > 0)' <<<"$links") || { echo "$h has: $links"; return 1; }
+        done
+        echo "$h has sent $sent packets"
+    }
+    check "those requests took WireGuard, the only way out of each host's namespace for VXLAN" tunnelled
+fi
+
 echo "== an address follows its task"
 read -r _ from address _ < <(running stranger)
 moves() {
@@ -230,8 +248,8 @@ near=$(running client | awk -v h="$far" '$2 != h { print $1; exit }')
 check "a trace to web arrives" within 20 ask trace "$near" web:80
 # A rule of routing stands for a firewall, so that the lab needs no nft. A minimal Debian has no names for protocols; 17 is UDP.
 on "$far" ip rule add ipproto 17 dport 4789 blackhole
-broken() { ask trace "$near" "$far_address:80" >"$work/trace"; [ $? = 10 ] && grep -q "FAIL .* $far" "$work/trace"; }
-check "$far sends no VXLAN any more, and the trace names it" within 20 broken
+broken() { ask trace "$near" "$far_address:80" >"$work/trace"; [ $? = 10 ] && grep -qw "$far" <(sed -n '/^PathBroken: /,$p' "$work/trace"); }
+check "$far sends nothing to UDP port 4789 any more, and the trace names it" within 20 broken
 sed 's/^/      /' "$work/trace"
 on "$far" ip rule del ipproto 17 dport 4789 blackhole
 
