@@ -23,12 +23,12 @@ trap 'exit 130' INT TERM
 lab up --managers 3 --workers 2 >/dev/null || exit
 demo_image "$work/demo.tar"
 for host in m1 m2 m3 w1 w2; do lab exec $host -- shoal image import "$work/demo.tar" demo:1 >/dev/null || exit; done
-ask network create -d overlay plain >/dev/null && ask network create -d overlay --opt encrypted sealed >/dev/null || exit
+ask network create -d overlay blue >/dev/null && ask network create -d overlay red >/dev/null || exit
 ask network create -d overlay strict >/dev/null && ask network update --policy enforce strict >/dev/null || exit
-ask service create -q --name web --replicas 6 --network plain --network sealed --network strict --allow-from caller:80 \
+ask service create -q --name web --replicas 6 --network blue --network red --network strict --allow-from caller:80 \
     --limit-cpu 0.5 --limit-memory 64m --update-monitor 0s demo:1 serve >/dev/null || exit
 ask service create -q --name caller --network strict --stop-grace-period 0s demo:1 sh -c 'while sleep 0.2; do timeout 1 wget -qO- web; done' >/dev/null || exit
-ask service create -q --name client --mode global --network plain demo:1 idle >/dev/null || exit
+ask service create -q --name client --mode global --network blue demo:1 idle >/dev/null || exit
 for _ in $(seq "$(nproc)"); do
     sh -c 'while :; do :; done' &
     burners+=($!)

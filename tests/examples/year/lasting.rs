@@ -118,7 +118,7 @@ impl<'a> Site<'a> {
         site.everywhere("mkdir /run/host")?;
         let on_workers = if site.workers().is_empty() { "" } else { "--constraint node.role==worker" };
         let create = "service create --no-resolve-image --network blue --update-monitor 2s";
-        site.manage("network create -d overlay --opt encrypted blue")?;
+        site.manage("network create -d overlay blue")?;
         site.manage(&format!("{create} --name client --mode global page idle"))?;
         site.manage(&format!("{create} {on_workers} {WEB}"))?;
         site.manage(&format!("address create {FLOATING} {on_workers}"))?;
@@ -161,9 +161,7 @@ impl<'a> Site<'a> {
                 thread::sleep(Duration::from_secs(40));
                 self.everywhere("rm /run/host/away")
             }
-            Fault::BrokenOverlay => {
-                self.drop_input(victim, "udp dport { 4789, 14789, 14790 }").and_then(|()| self.release())
-            }
+            Fault::BrokenOverlay => self.drop_input(victim, "udp dport 4789").and_then(|()| self.release()),
             Fault::ControlLost => {
                 let has_it = |host: &Host| self.sh(host, &format!("ip address | grep {FLOATING}")).is_ok();
                 let holder = self.workers().into_iter().find(has_it).context("nobody has the floating address")?;

@@ -41,7 +41,7 @@ const PICTURE: &str = "look() {
         $2 nft -s list $table | awk '/^\t(chain|set|map) / { part = $1 $2 } NF && !/^}/ { print part, $0 }' | sort -s -t ' ' -k 1,1
     done
     $2 ip -br link | sed 's/@[^ ]*//' | sort
-    $2 ip -br address | sed 's/@[^ ]*//' | sort
+    $2 ip -br address | sed 's/@[^ ]*//; /^wg0/s/ fe80:[^ ]*//' | sort
     $2 bridge fdb show | grep -v ' dev lo ' | sort
     $2 ip neigh show nud permanent | sort
     $2 ip route

@@ -94,7 +94,7 @@ fn changes_break_no_connection(lab: &Lab) -> anyhow::Result<()> {
             Ok(())
         })
     };
-    carries(1450)?;
+    carries(1390)?;
     deploy(lab, "labels: {owner: shop}")?.success()?;
     ensure!(inspect(lab)?["Labels"]["owner"] == "shop");
     deploy(lab, "driver_opts: {mtu: 1300}")?.success()?;
@@ -102,13 +102,13 @@ fn changes_break_no_connection(lab: &Lab) -> anyhow::Result<()> {
     let refused = deploy(lab, "internal: true")?;
     ensure!(!refused.status.success() && refused.stderr.contains("internal from false to true"), "{refused}");
     for refused in [
-        deploy(lab, "driver_opts: {mtu: 1451}")?,
-        lab.shoal("m1", ["network", "update", "--mtu=1451", "shop_default"])?,
+        deploy(lab, "driver_opts: {mtu: 1391}")?,
+        lab.shoal("m1", ["network", "update", "--mtu=1391", "shop_default"])?,
     ] {
-        ensure!(!refused.status.success() && refused.stderr.contains("at most 1450 bytes"), "{refused}");
+        ensure!(!refused.status.success() && refused.stderr.contains("at most 1390 bytes"), "{refused}");
     }
     shoal(lab, "network update --mtu 0 --attachable --label-add owner=ana shop_default")?;
-    carries(1450)
+    carries(1390)
 }
 
 fn views_agree(lab: &Lab) -> anyhow::Result<()> {

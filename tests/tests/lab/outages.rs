@@ -91,7 +91,7 @@ fn a_cluster_works_again_after_its_only_manager_has_got_a_new_address() -> anyho
 fn without_a_manager_hosts_restart_tasks_skip_dead_ones_and_keep_encrypting() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         prepare(lab)?;
-        sh(lab, "m1", "shoal network create -d overlay --opt encrypted blue && echo x | shoal secret create key -")?;
+        sh(lab, "m1", "shoal network create -d overlay blue && echo x | shoal secret create key -")?;
         sh(
             lab,
             "m1",

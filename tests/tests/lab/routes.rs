@@ -102,7 +102,7 @@ fn every_host_serves_a_route_with_one_certificate_and_no_change_loses_a_request(
 }
 
 fn without_a_ca(site: &Site<'_>) -> anyhow::Result<()> {
-    site.sh("shoal network create -d overlay --opt encrypted --subnet 10.7.0.0/24 front; shoal network update --policy enforce front")?;
+    site.sh("shoal network create -d overlay --subnet 10.7.0.0/24 front; shoal network update --policy enforce front")?;
     site.sh(
         "shoal service create -q --name web --network front --route shop.example:80 --replicas 2 --update-monitor 0s \
              --update-order start-first --rollback-order start-first --rollback-monitor 0s page serve",

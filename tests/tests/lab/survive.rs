@@ -431,10 +431,10 @@ fn a_host_that_lost_its_power_is_replaced_and_comes_back_empty() -> anyhow::Resu
             let clients = running(lab, "m1", "client")?;
             clients.into_iter().find(|t| t.node == "w1").context("a client on w1")
         })?;
-        // The namespace of its new task and that of the network, but none of its earlier tasks.
+        // The namespaces of its new task, of the network and of the tunnel, but none of its earlier tasks.
         eventually("w1 has only its new task's namespaces", SETTLE_TIMEOUT, || {
             let there = lab.exec("w1", ["ls", "/run/shoal/netns"])?.success()?;
-            ensure!(there.lines().count() == 2 && there.contains(&client.id), "{there}");
+            ensure!(there.lines().count() == 3 && there.contains(&client.id), "{there}");
             Ok(())
         })?;
         ensure!(running(lab, "m1", "web")? == web, "its return moved tasks");

@@ -52,12 +52,9 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
         }
 
         lab.import("page")?;
-        shoal(lab, "network create -d overlay plain")?;
-        shoal(lab, "network create -d overlay --opt encrypted secret")?;
-        for network in ["plain", "secret"] {
-            shoal(lab, &format!("service create --name {network} --mode global --network {network} page serve"))?;
-        }
-        all_talk(lab)?;
+        shoal(lab, "network create -d overlay blue")?;
+        shoal(lab, "service create --name web --mode global --network blue page serve")?;
+        all_talk(lab, 1390)?;
         shoal(lab, "service create --name greeter --mode global page sh -c hostname;idle")?;
         eventually("the logs of all hosts arrive", SETTLE_TIMEOUT, || {
             let logs = shoal(lab, "service logs greeter")?;
@@ -95,7 +92,12 @@ fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_
         let settings = format!("advertise-addr = '{W1_LATER}'\nlisten-addr = '172.31.0.101:2377'");
         fs::write(lab.dir("w1")?.join("daemon.toml"), settings)?;
         lab.lab(["start", "w1"])?.success()?;
-        all_talk(lab)
+        all_talk(lab, 1390)?;
+        // Plain VXLAN is accepted only from advertised addresses, and so is the trial before the way back.
+        shoal(lab, "cluster update --encrypted=false")?;
+        all_talk(lab, 1450)?;
+        shoal(lab, "cluster update --encrypted")?;
+        all_talk(lab, 1390)
     })
 }
 
@@ -110,25 +112,22 @@ fn shoal(lab: &Lab, line: &str) -> anyhow::Result<String> {
     lab.shoal("m1", line.split(' '))?.success()
 }
 
-/// On each network, each task reaches its service by the VIP, and each other task by its name with the largest packet.
-fn all_talk(lab: &Lab) -> anyhow::Result<()> {
-    for service in ["plain", "secret"] {
-        eventually(&format!("the tasks of {service} talk"), SETTLE_TIMEOUT, || {
-            let mut tasks = lab.shoal("m1", ["service", "ps", "--format", "json", service])?.json::<Value>()?;
-            tasks.retain(|task| task["State"] == "running" && task["DesiredState"] == "Running");
-            ensure!(tasks.len() == 3, "{tasks:?}");
-            let script = format!(
-                r#"size=$(($(cat /sys/class/net/eth0/mtu) - 28))
-                all=$(nslookup -type=a tasks.{service}. | sed -n 's/^Address: \([0-9.]*\)$/\1/p')
-                [ "$(echo "$all" | wc -l)" = 3 ]
-                for task in $all; do ping -q -c 1 -W 2 -s $size $task; done
-                timeout 2 wget -qO- http://{service}/"#
-            );
-            tasks.iter().try_for_each(|task| {
-                let id = task["ID"].as_str().context("its id")?;
-                lab.shoal("m1", ["exec", id, "sh", "-ec", &script])?.success().map(drop)
-            })
-        })?;
-    }
-    Ok(())
+/// Each task reaches its service by the VIP, and each other task by its name with the largest packet.
+fn all_talk(lab: &Lab, mtu_bytes: u32) -> anyhow::Result<()> {
+    eventually("the tasks talk", SETTLE_TIMEOUT, || {
+        let mut tasks = lab.shoal("m1", ["service", "ps", "--format", "json", "web"])?.json::<Value>()?;
+        tasks.retain(|task| task["State"] == "running" && task["DesiredState"] == "Running");
+        ensure!(tasks.len() == 3, "{tasks:?}");
+        let script = format!(
+            r#"grep -x {mtu_bytes} /sys/class/net/eth0/mtu
+            all=$(nslookup -type=a tasks.web. | sed -n 's/^Address: \([0-9.]*\)$/\1/p')
+            [ "$(echo "$all" | wc -l)" = 3 ]
+            for task in $all; do ping -q -c 1 -W 2 -s $(({mtu_bytes} - 28)) $task; done
+            timeout 2 wget -qO- http://web/"#
+        );
+        tasks.iter().try_for_each(|task| {
+            let id = task["ID"].as_str().context("its id")?;
+            lab.shoal("m1", ["exec", id, "sh", "-ec", &script])?.success().map(drop)
+        })
+    })
 }

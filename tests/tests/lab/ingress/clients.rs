@@ -25,12 +25,12 @@ sysctl -qw net.ipv4.conf.all.rp_filter=1
 nft "table inet cloud {
   chain group { type filter hook prerouting priority -500
     iifname != eth0 accept; meta l4proto { icmp, icmpv6 } accept
-    tcp dport 2377 accept; tcp sport 2377 accept; udp dport 4789 accept; udp dport { 14789, 14790 } accept
+    tcp dport 2377 accept; tcp sport 2377 accept; udp dport 4789 accept
     ip saddr 172.31.0.0/24 drop; ip6 saddr fd5a:10ab::/64 drop
   }
   chain source { type filter hook postrouting priority 500
     oifname eth0 ip saddr != $0 drop; oifname eth0 ip6 saddr != { $1, fe80::/10 } drop
-    oifname eth0 udp dport 4789 udp length > 1000 counter
+    oifname eth0 udp dport 4789 udp length > 1000 @th,64,8 8 counter
   }
 }""#;
 
@@ -66,7 +66,7 @@ fn sees_the_client(lab: &Lab, to: &str, protocol: &str, bytes: usize) -> anyhow:
     })
 }
 
-/// The large packets that hosts have sent each other in clear.
+/// The large packets that hosts have sent each other in clear. VXLAN begins with the byte 8, and WireGuard with at most 4.
 fn in_clear(lab: &Lab) -> anyhow::Result<u64> {
     let of = |(host, _): (&str, u8)| {
         let rules = lab.exec(host, ["nft", "list", "chain", "inet", "cloud", "source"])?.success()?;
@@ -87,8 +87,9 @@ fn a_client_keeps_its_address_through_every_host() -> anyhow::Result<()> {
             lab.exec(host, ["sh", "-ec", CLOUD, &v4, &v6])?.success()?;
         }
         lab.import("page")?;
-        for (network, options) in [("clear", "--ipv6"), ("sealed", "--ipv6 --opt encrypted")] {
-            shoal(&format!("network create -d overlay {options} {network}"))?;
+        for network in ["sealed", "clear"] {
+            shoal(&format!("cluster update --encrypted={}", network == "sealed"))?;
+            shoal(&format!("network create -d overlay --ipv6 {network}"))?;
             let ports = "-p 7000:7 -p 7000:7/udp --constraint node.hostname==w4 --update-monitor 0s";
             shoal(&format!("service create --name echo --network {network} {ports} page idle"))?;
             let task = tasks(lab, "echo")?[0]["ID"].as_str().context("an id")?.to_owned();

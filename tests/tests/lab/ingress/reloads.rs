@@ -1,4 +1,4 @@
-//! Reloads of the hosts' firewalls, under load: nothing of an encrypted service leaves in clear, and no connection is reset.
+//! Reloads of the hosts' firewalls, under load: nothing leaves in clear, and no connection is reset.
 
 use anyhow::ensure;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
@@ -54,9 +54,8 @@ with open(f"{directory}/{to}.ended", "w") as file: print(result, file=file)"#;
 const RELOAD: &str = "nft 'flush ruleset; table inet filter { chain input { type filter hook input priority filter; }
     chain forward { type filter hook forward priority filter; }; chain output { type filter hook output priority filter; }; }'";
 
-/// Records all but the tunnels' packets.
-const CAPTURE: &str =
-    "tcpdump -Z root -U --immediate-mode -ni eth0 -w /run/capture 'not udp portrange 14789-14790' >/run/tcpdump 2>&1 &";
+/// Records all but WireGuard, whose first byte is at most 4.
+const CAPTURE: &str = "tcpdump -Z root -U --immediate-mode -ni eth0 -w /run/capture 'not (udp port 4789 and udp[8] <= 4)' >/run/tcpdump 2>&1 &";
 const OF_MESH: &str = "net 248.0.0.0/5 or net fd73:686f:616c:1::/64";
 
 fn sh(lab: &Lab, host: &str, script: &str) -> anyhow::Result<String> {
@@ -98,7 +97,7 @@ fn a_reload_of_the_firewall_leaks_nothing_and_resets_nothing() -> anyhow::Result
     let reloads: u32 = env::var("SHOAL_TEST_RELOADS").map_or(Ok(3), |n| n.parse())?;
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
-        let create = "shoal network create -d overlay --ipv6 -o encrypted sealed
+        let create = "shoal network create -d overlay --ipv6 sealed
             shoal service create --name echo --network sealed -p 7000:7 -p 8080:80 --constraint node.hostname==w1 \
                 --update-monitor 0s page serve";
         sh(lab, "m1", &format!("{CLIENT}; {create}"))?;

@@ -138,15 +138,15 @@ fn slow_doctor_names_a_narrow_path_of_the_mesh_and_an_mtu_that_mends_it() -> any
         let tasks = || sh(lab, "m1", "shoal service ps -q web");
         let (before, fetch) = (tasks()?, "curl -fsS -m 3 -o /dev/null http://172.31.0.11:8080/large");
         sh(lab, "w1", &format!("shoal exec {} cp /bin/busybox /www/large", before.trim()))?;
-        // A veth link would pass many segments as one packet.
+        // A veth link would pass many segments as one packet. WireGuard pads to 16 bytes, which fills this limit exactly.
         on_both(
             lab,
             "ethtool -K eth0 tx off
-            nft 'table inet narrow { chain pre { type filter hook prerouting priority -500; iifname eth0 udp length > 1380 drop; }; }'",
+            nft 'table inet narrow { chain pre { type filter hook prerouting priority -500; iifname eth0 udp length > 1400 drop; }; }'",
         )?;
         ensure!(sh(lab, "w2", fetch).is_err(), "the path is not narrow");
-        doctor(lab, "an MTU of 1400 fits", true)?;
-        on_both(lab, "ip link set eth0 mtu 1400")?;
+        doctor(lab, "an MTU of 1420 fits", true)?;
+        on_both(lab, "ip link set eth0 mtu 1420")?;
         soon(lab, "w2", fetch)?;
         doctor(lab, "PathNarrow", false)?;
         ensure!(tasks()? == before, "a task was replaced");

@@ -10,7 +10,6 @@ use crate::lab::remote::laptop::Laptop;
 const SERVERS: [(&str, u8); 3] = [("m1", 11), ("m2", 12), ("w2", 22)];
 const CREATE: &str = "shoal cluster create prod ssh://root@m1 ssh://root@m2";
 const ADD: &str = "shoal node add ssh://root@w2";
-const PUBLIC_WARNING: &str = "over a public network";
 
 /// Replaces a server's firewall. Like `ufw limit ssh`, it refuses the sixth connection in a row.
 const FIREWALL: &str = "nft -f - <<E
@@ -62,7 +61,8 @@ fn with_a_public_network(cloud: &Cloud<'_>) -> anyhow::Result<()> {
     cloud.on("m1", "shoal init --advertise-addr 172.31.0.11")?;
     has(&cloud.run(CREATE)?.failure(1)?, "run 'shoal leave --force'")?;
     cloud.on("m1", "shoal leave --force")?;
-    has(&cloud.succeeds(CREATE)?, PUBLIC_WARNING)?;
+    cloud.succeeds(CREATE)?;
+    has(&cloud.on("m1", "shoal info")?, "Overlays: encrypted")?;
     cloud.is_connected("m2", "203.0.113.12", "203.0.113.11")
 }
 
@@ -87,9 +87,7 @@ fn with_a_private_network(cloud: &Cloud<'_>) -> anyhow::Result<()> {
     has(&cloud.run("shoal cluster create prod ssh://root@m2")?.failure(4)?, "shoal context rm prod")?;
 
     has(&cloud.run(&format!("{CREATE} --default-addr-pool 10.77.0.1/16"))?.failure(2)?, "a base address")?;
-    let said =
-        cloud.succeeds(&format!("{CREATE} --default-addr-pool 10.77.0.0/16 --default-addr-pool-mask-length 26"))?;
-    ensure!(!said.contains(PUBLIC_WARNING), "{said}");
+    cloud.succeeds(&format!("{CREATE} --default-addr-pool 10.77.0.0/16 --default-addr-pool-mask-length 26"))?;
     has(&cloud.on("m1", "shoal network create -d overlay blue; shoal network inspect blue")?, "10.77.0.0/26")?;
     has(&cloud.run(&format!("{CREATE} --default-addr-pool 10.78.0.0/16"))?.failure(1)?, "pools are 10.77.0.0/16")?;
     cloud.is_connected("m2", "10.0.0.12", "10.0.0.11")?;
@@ -99,7 +97,8 @@ fn with_a_private_network(cloud: &Cloud<'_>) -> anyhow::Result<()> {
     cloud.is_connected("w2", "10.0.0.22", "10.0.0.11")?;
 
     end_cluster(&["w2", "m2", "m1"])?;
-    has(&cloud.succeeds(&format!("{CREATE} --subnet 203.0.113.0/24"))?, PUBLIC_WARNING)?;
+    cloud.succeeds(&format!("{CREATE} --subnet 203.0.113.0/24 --encrypted=false"))?;
+    has(&cloud.on("m1", "shoal info")?, "Overlays: not encrypted")?;
     cloud.is_connected("m2", "203.0.113.12", "203.0.113.11")
 }
 
@@ -134,10 +133,8 @@ impl Cloud<'_> {
         Ok(output)
     }
 
-    /// Returns the command's notes and warnings.
-    fn succeeds(&self, line: &str) -> anyhow::Result<String> {
-        let output = self.run(line)?;
-        output.clone().success().map(|_| output.stderr)
+    fn succeeds(&self, line: &str) -> anyhow::Result<()> {
+        self.run(line)?.success().map(drop)
     }
 
     /// Fails unless the host's kernel has a connection from that address to the manager's.

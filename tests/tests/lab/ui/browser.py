@@ -335,8 +335,9 @@ def a_host_that_cannot_build_a_network_shows_its_differences(lab, page):
     lab.shoal("network", "create", "--driver", "overlay", "stuck")
     page.press("nav a[href='#/networks']")
     [vni] = wait_for("its VNI", lambda: [row[2] for row in page.rows(".bounded") if row[0] == "stuck"])
-    # The kernel refuses a second link with this VNI.
-    lab.sh("m3", f"ip link add theirs type vxlan id {vni} dstport 4789")
+    # The kernel refuses a second link with this VNI whose socket is in the same namespace.
+    add = f"ip link add theirs netns 1 type vxlan id {vni} dstport 4789"
+    lab.sh("m3", f"nsenter --net=/run/shoal/netns/tunnel {add}")
     create = ["service", "create", "-d", "--name", "stuck", "--network", "stuck", "--mode", "global"]
     lab.shoal(*create, "--no-resolve-image", "page", "idle")
     page.press("a[href='#/network?name=stuck']")
