@@ -164,7 +164,7 @@ isolated() {
 check "red, with the same subnet, neither knows nor reaches web" isolated
 
 echo "== between the hosts"
-# A lab is plain if its user has neither the kernel's WireGuard nor /dev/net/tun.
+# A lab without root is plain.
 if grep -q 'plain VXLAN' <<<"$(ask info)"; then
     echo "      this lab cannot encrypt, so it has no tunnel to show"
 else

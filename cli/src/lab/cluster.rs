@@ -13,7 +13,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{layout::Layout, name::HostName, state::State};
+use super::{layout::Layout, name::HostName, privilege, state::State};
 use crate::{
     failure::{Exit, Failure},
     out,
@@ -63,13 +63,12 @@ pub(super) fn form(layout: &Layout, state: &State) -> Result<(), Failure> {
 
 fn init(layout: &Layout, state: &State, host: HostName) -> Result<(), Failure> {
     let address = state.address(host).to_string();
-    if shoal_tunnel::is_available() || Path::new("/sys/module/wireguard").exists() {
+    // In a user namespace, many kernels do not allow the routing mesh, which an encrypted cluster needs.
+    if !privilege::is_rootless() && (shoal_tunnel::is_available() || Path::new("/sys/module/wireguard").exists()) {
         // The daemon's own program gives the cluster the defaults of its release.
         return run(state.daemon_of(host), layout, host, &["init", "--advertise-addr", &address]).map(drop);
     }
-    out::note(
-        "the lab's cluster is not encrypted: the kernel module wireguard is not loaded, and this user cannot open /dev/net/tun",
-    );
+    out::note("the lab's cluster is not encrypted: that needs root, and the kernel module wireguard or /dev/net/tun");
     shoal(layout, host, &["init", "--advertise-addr", &address, "--encrypted=false"]).map(drop)
 }
 

@@ -56,6 +56,11 @@ pub(super) fn become_root(layout: &Layout) -> Result<(), Failure> {
     }
 }
 
+/// Whether [`become_root`] has entered a user namespace.
+pub(super) fn is_rootless() -> bool {
+    fs::read_to_string("/proc/self/setgroups").is_ok_and(|it| it.trim() == "deny")
+}
+
 /// Finds a running process in the lab's user namespace.
 fn member(layout: &Layout) -> Result<Option<Process>, Failure> {
     let hosts = layout::names(&layout.hosts())?.into_iter().map(|name| layout.hosts().join(name));
