@@ -1,7 +1,7 @@
-//! Encrypted overlays.
+//! Encrypted overlays in a cluster that has no transport yet.
 
 use shoal_common::{
-    NodeId,
+    Level, NodeId,
     assignment::NetworkKind,
     network::{BridgeOptions, Driver, NetworkSpec},
     node::{Liveness, NodeDescription},
@@ -9,7 +9,7 @@ use shoal_common::{
 };
 use shoal_state::{Command, Encryption, Reply, State, assignment};
 
-use crate::world::{World, description, init, network, run};
+use crate::world::{World, description, init_at, network, run};
 
 fn sealed(name: &str) -> NetworkSpec {
     NetworkSpec { encrypted: Some(true), attachable: true, ..network(name, &[]) }
@@ -27,7 +27,7 @@ fn turn(state: &State) -> Turn {
 
 #[test]
 fn a_host_learns_the_keys_of_others_only_on_an_encrypted_network() {
-    let mut w = World::three_nodes();
+    let mut w = World::at(Level::OLDEST);
     assert_eq!(turn(&w.state), Turn(0));
     let Ok(Reply::Network(id)) = w.apply(Command::CreateNetwork { spec: sealed("blue") }) else { panic!() };
     assert_eq!(turn(&w.state), Turn(1), "the first encrypted network begins the first turn");
@@ -57,7 +57,7 @@ fn a_host_learns_the_keys_of_others_only_on_an_encrypted_network() {
 
 #[test]
 fn the_cluster_may_encrypt_every_overlay_that_does_not_say_otherwise() {
-    let Command::InitCluster { mut cluster, node } = init() else { unreachable!() };
+    let Command::InitCluster { mut cluster, node } = init_at(Level::OLDEST) else { unreachable!() };
     cluster.encryption = Encryption { by_default: true, ..Encryption::default() };
     let mut w = World::default();
     w.apply(Command::InitCluster { cluster, node }).unwrap();
@@ -70,7 +70,7 @@ fn the_cluster_may_encrypt_every_overlay_that_does_not_say_otherwise() {
     ] {
         let spec = NetworkSpec { driver, encrypted: asked, ..network(name, &[]) };
         let Ok(Reply::Network(id)) = w.apply(Command::CreateNetwork { spec }) else { panic!("{name}") };
-        assert_eq!(w.state.networks[&id].spec.is_encrypted(), is_encrypted, "{name}");
+        assert_eq!(w.state.networks[&id].spec.asks_for_encryption(), is_encrypted, "{name}");
     }
     let spec = NetworkSpec { driver: bridge, ..sealed("e") };
     let refused = w.apply(Command::CreateNetwork { spec }).unwrap_err().to_string();

@@ -29,6 +29,7 @@ mod routes;
 mod scenario;
 mod stacks;
 mod teams;
+mod transport;
 mod uploads;
 mod versions;
 mod volumes;

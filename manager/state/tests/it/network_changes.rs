@@ -69,6 +69,7 @@ fn a_deploy_and_an_update_change_labels_attachable_and_mtu_and_nothing_else() {
         labels_remove: vec!["old".into()],
         attachable: Some(false),
         mtu: Some(MtuChoice::Bytes(Mtu::MIN)),
+        encrypted: None,
     };
     let (before, id) = world(Level::KNOWN, labelled("old", ""));
     for command in [deploy(wanted.clone()), update(id, change)] {
@@ -115,8 +116,8 @@ fn any_other_change_is_refused_with_its_field_and_both_values() {
             "driver from overlay to bridge",
         ),
         (
-            NetworkSpec { internal: true, encrypted: Some(true), mtu: Some(Mtu::MIN), ..own() },
-            "internal from false to true and encrypted from false to true",
+            NetworkSpec { internal: true, allow_overlap: true, mtu: Some(Mtu::MIN), ..own() },
+            "internal from false to true and allow-overlap from false to true",
         ),
         (NetworkSpec { labels: [].into(), ..own() }, "label com.docker.stack.namespace from \"shop\" to none"),
     ] {
@@ -173,6 +174,22 @@ fn only_its_team_changes_a_network_and_an_admins_host_access_stays() {
     w.by(ana, None, change()).unwrap();
     w.by(ana, None, deploy(labelled("owner", "ana"))).unwrap();
     assert_eq!(w.state.networks[&id].spec, NetworkSpec { host_access: true, ..labelled("owner", "ana") });
+}
+
+#[test]
+fn from_level_9_a_silent_deploy_keeps_the_option_encrypted_and_another_changes_it_in_place() {
+    let with = |encrypted| NetworkSpec { encrypted, ..spec(&[]) };
+    let (mut w, id) = world(Level::OLDEST, with(Some(true)));
+    let refusal = w.apply(deploy(with(None))).unwrap_err().to_string();
+    assert!(refusal.contains("cannot change encrypted from true to false"), "{refusal}");
+    w.upgrade();
+    let tasks = w.state.tasks.clone();
+    for (asked, effect, asks) in [(None, Did::Kept, true), (Some(false), Did::Changed, false), (None, Did::Kept, false)]
+    {
+        assert_eq!(did(w.apply(deploy(with(asked)))), effect);
+        assert_eq!(w.state.networks[&id].spec.asks_for_encryption(), asks);
+    }
+    assert!(w.state.tasks == tasks);
 }
 
 #[test]

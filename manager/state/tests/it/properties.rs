@@ -2,18 +2,23 @@
 
 mod dice;
 mod snapshots;
+mod transport;
 
 use proptest::prelude::*;
 use shoal_common::{
     Level, LogIndex, NodeId, Timestamp,
     assignment::{AssignmentDelta, MapDelta},
-    node::{Liveness, Role},
+    network::NetworkSpec,
+    node::{Liveness, Role, Transport},
 };
 use shoal_state::{Command, Node, Proposal, RequestId, State, View, digest, violations};
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::world::{description, init, init_at, network, register};
-use dice::{Dice, KINDS, KINDS_OF_SERVICES, KINDS_OF_SNAPSHOTS, command};
+use crate::world::{World, description, init, init_at, network, register};
+use dice::{Dice, KINDS, KINDS_OF_SERVICES, KINDS_OF_SNAPSHOTS, KINDS_OF_TRANSPORTS, TRANSPORT, command};
+
+/// The arguments of [`switching`] with which histories begin.
+const STEPS: [usize; 3] = [0, 3, 5];
 
 /// The state of a manager whose version of Shoal words its messages differently.
 fn reworded(state: &State) -> State {
@@ -46,6 +51,29 @@ fn cluster(level: Level) -> Vec<Command> {
     commands
 }
 
+/// [`cluster`], with a network for guests, after so many steps of its switch to the tunnel. 0 leaves it plain, and 5 encrypt it.
+fn switching(steps: usize) -> (Vec<Command>, Vec<Dice>) {
+    let mut first = cluster(Level::KNOWN);
+    first.push(Command::CreateNetwork { spec: NetworkSpec { attachable: true, ..network("open", &[]) } });
+    let rolls = [0].into_iter().chain(std::iter::repeat(transport::STEP)).map(|n| (TRANSPORT, 0, 0, n, true));
+    (first, rolls.take(steps).collect())
+}
+
+#[test]
+fn histories_of_transports_begin_plain_waiting_and_encrypted() {
+    let after = |steps| {
+        let (mut w, (first, rolls)) = (World::default(), switching(steps));
+        for command in first {
+            w.apply(command).unwrap();
+        }
+        for roll in rolls {
+            w.apply(command(&w.state, roll)).unwrap();
+        }
+        w.state.transport()
+    };
+    assert_eq!(STEPS.map(after), [Some(Transport::Vxlan), None, Some(Transport::WireGuard)]);
+}
+
 fn dice(kind: impl Strategy<Value = u8>) -> impl Strategy<Value = Vec<Dice>> {
     proptest::collection::vec((kind, 0u64..12, 0u64..12, 0u32..9, any::<bool>()), 1..120)
 }
@@ -72,6 +100,22 @@ proptest! {
     #[test]
     fn no_history_of_services_breaks_an_invariant_in_an_upgrade(dice in dice(proptest::sample::select(KINDS_OF_SERVICES))) {
         holds(cluster(Level(5)), dice)?;
+    }
+
+    #[test]
+    fn no_history_of_transports_breaks_an_invariant(
+        steps in proptest::sample::select(STEPS.to_vec()),
+        dice in dice(proptest::sample::select(KINDS_OF_TRANSPORTS)),
+    ) {
+        let (first, rolls) = switching(steps);
+        holds(first, rolls.into_iter().chain(dice).collect())?;
+    }
+
+    #[test]
+    fn no_history_of_transports_breaks_an_invariant_in_an_upgrade(dice in dice(proptest::sample::select(KINDS_OF_TRANSPORTS))) {
+        let mut first = cluster(Level::OLDEST);
+        first.push(Command::CreateNetwork { spec: NetworkSpec { encrypted: Some(true), ..network("sealed", &[]) } });
+        holds(first, dice)?;
     }
 
     #[test]

@@ -24,10 +24,10 @@ use shoal_state::{
 };
 use std::{sync::Arc, time::Duration};
 
-use super::snapshots;
+use super::{snapshots, transport};
 use crate::world::{description, guest, network, register, run, secret, service};
 
-pub(super) const KINDS: u8 = 77;
+pub(super) const KINDS: u8 = 78;
 /// The kinds of commands that take services through their versions. Those that are named more often come more often.
 pub(super) const KINDS_OF_SERVICES: &[u8] = &[
     0, 0, 2, 3, 5, 6, 6, 8, 8, 8, 8, 8, 9, 10, 10, 10, 15, 16, 18, 46, 46, 49, 51, 52, 54, 59, 59, 59, 60, 60, 61, 62,
@@ -36,6 +36,12 @@ pub(super) const KINDS_OF_SERVICES: &[u8] = &[
 /// The kinds that take volumes through snapshots and restores, once services with volumes run.
 pub(super) const KINDS_OF_SNAPSHOTS: &[u8] =
     &[0, 0, 3, 9, 10, 59, 60, 66, 67, 73, 73, 73, 73, 73, 73, 73, 73, 74, 74, 75];
+/// The kind of [`transport::change`].
+pub(super) const TRANSPORT: u8 = 77;
+/// The kinds that take hosts with tasks, ports and guests from one transport to another.
+pub(super) const KINDS_OF_TRANSPORTS: &[u8] = &[
+    0, 1, 2, 3, 4, 5, 6, 6, 9, 10, 10, 10, 17, 36, 38, 39, 42, 46, 52, 59, 59, 77, 77, 77, 77, 77, 77, 77, 77, 77, 77,
+];
 const PATHS: [&str; 2] = ["/srv/a", "/srv/b"];
 
 /// Small numbers, so that commands often concern the same ids.
@@ -305,6 +311,7 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
         73 => snapshots::change(state, (a, b, n, flag)).into(),
         74 => snapshots::report_volumes(state, node(a)),
         75 => snapshots::create_service(b % 3),
+        TRANSPORT => transport::change(state, node(a), net(a), (b, n, flag)),
         17 => {
             let keys = [(Turn(b + 1), PublicKey([n as u8; 32]))].into_iter().take(n as usize % 3);
             let description = NodeDescription { keys: keys.collect(), level: Level::KNOWN, ..description("again") };
