@@ -144,10 +144,19 @@ fn every_command_is_in_the_golden_files() {
 fn every_sample_of_the_newest_level_takes_effect() {
     let mut state = State::default();
     for (index, proposal) in (1..).zip(proposals(Level::KNOWN.0)) {
+        let before = state.clone();
         let reply = state.apply(LogIndex(index), &proposal).unwrap_or_else(|e| panic!("entry {index}: {e}"));
         let parts = match &proposal.command {
             Command::Orchestrate { changes } => changes.len(),
             Command::ReportStatus { reports } => reports.len(),
+            Command::SetEncrypted { .. } | Command::SwitchToTunnels => {
+                assert_ne!(state.transport(), before.transport(), "entry {index}");
+                continue;
+            }
+            Command::UpdateNetwork { network, .. } => {
+                assert_ne!(state.networks[network], before.networks[network], "entry {index}");
+                continue;
+            }
             _ => continue,
         };
         assert_eq!(reply, Reply::Made(parts), "entry {index}: {:?}", proposal.command);
