@@ -7,6 +7,7 @@ use crate::fixture::{
         task, tunnels, wanted,
     },
     model::Model,
+    transport::{encrypted, with_duty},
 };
 use shoal_common::{
     NodeId, WorkloadId,
@@ -14,7 +15,7 @@ use shoal_common::{
     container::Wanted,
     network::MacvlanMode,
     port::{IngressPort, Protocol},
-    tunnel::{PublicKey, Turn},
+    tunnel::{PublicKey, TunnelDuty, Turn},
 };
 use shoal_plan::{HostFacts, Ns, Op, World, desired, names, nft, plan};
 use std::collections::BTreeSet;
@@ -88,6 +89,23 @@ fn the_first_task_on_an_encrypted_network() {
         &Cluster::default(),
         &Cluster::default().with(11, 1, CLIENT, &[SEALED]).with(21, 2, WEB, &[SEALED]),
     );
+}
+
+#[test]
+fn the_first_task_in_an_encrypted_cluster() {
+    let clusters = [Cluster::default(), small().with(21, 2, WEB, &[BLUE])];
+    let [before, after] = clusters.map(|cluster| wanted(&encrypted(cluster.assignment(1))));
+    check("tunnel-first-task", &between(&before, &after));
+}
+
+#[test]
+fn a_cluster_switches_from_its_trial_to_the_tunnel_and_back() {
+    let plain = running().assignment(1);
+    let trial = with_duty(plain.clone(), TunnelDuty::Trial([facts(2).vtep].into()));
+    let [plain, trial, tunnel] = [&plain, &trial, &encrypted(plain.clone())].map(wanted);
+    check("tunnel-trial", &between(&plain, &trial));
+    check("tunnel-switch", &between(&trial, &tunnel));
+    check("tunnel-switch-back", &between(&tunnel, &plain));
 }
 
 #[test]

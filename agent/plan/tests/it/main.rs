@@ -10,3 +10,4 @@ mod mesh;
 mod order;
 mod policy;
 mod properties;
+mod transport;

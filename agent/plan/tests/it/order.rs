@@ -101,7 +101,7 @@ fn astray(world: &World) -> Vec<String> {
                 Ns::Host => answers_from_host(world, SocketAddr::new(ip, port.unwrap_or(0))),
                 Ns::Sandbox(_) => answers_in_sandbox(world, *ns, ip),
                 // It leads to the resolver's socket, which the model does not have.
-                Ns::Tunnel | Ns::Mesh | Ns::Task(_) | Ns::Guest(_) => true,
+                Ns::Tunnel | Ns::Mesh | Ns::Trial | Ns::Task(_) | Ns::Guest(_) => true,
             };
             if !answers {
                 found.push(format!("{ns} leads to {ip} {port:?}"));

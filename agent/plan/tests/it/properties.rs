@@ -2,18 +2,20 @@
 
 use crate::fixture::{
     cluster::{
-        BLUE, BRIDGE, CLIENT, Cluster, DB, LAN, Member, Own, QUIET, RED, Run, SEALED, TAGGED, WEB, WIRE, published,
-        wanted, wanted_after,
+        BLUE, BRIDGE, CLIENT, Cluster, DB, LAN, Member, Own, QUIET, RED, Run, SEALED, TAGGED, WEB, WIRE, facts,
+        published, wanted, wanted_after,
     },
     model::Model,
+    transport::{encrypted, plain, with_duty, with_nat},
 };
 use proptest::{collection, prelude::*, sample};
 use shoal_common::{
     NodeId, ServiceId,
-    assignment::{IngressAssignment, IngressHost},
+    assignment::{Assignment, IngressAssignment, IngressHost},
     container::Wanted,
     port::{IngressPort, Protocol},
     task::{DesiredState, TaskState},
+    tunnel::TunnelDuty,
 };
 use shoal_plan::{Desired, LinkKind, Ns, Op, World, is_same_network, names};
 use std::{
@@ -67,7 +69,7 @@ fn ingress() -> impl Strategy<Value = BTreeMap<ServiceId, IngressAssignment>> {
     collection::btree_map(sample::select(vec![WEB, DB]), one, 0..2)
 }
 
-fn cluster() -> impl Strategy<Value = Cluster> {
+fn workloads() -> impl Strategy<Value = Cluster> {
     let (members, runs) =
         (collection::btree_map(10u16..18, member(), 0..8), collection::btree_map(30u16..36, run(), 0..6));
     let bridges = collection::btree_set(sample::select(vec![BRIDGE, LAN, QUIET]), 0..3);
@@ -84,8 +86,45 @@ fn cluster() -> impl Strategy<Value = Cluster> {
     )
 }
 
+/// A host's part in the transport of its cluster.
+#[derive(Debug, Clone, Copy)]
+enum Duty {
+    /// The cluster has no transport, and networks that ask have the links of turns.
+    Turns,
+    Trial,
+    Plain,
+    Encrypted,
+    /// The cluster is encrypted, and this node is behind NAT.
+    Nat(u64),
+    Withdrawn,
+}
+
+const ENCRYPTING: [Duty; 4] = [Duty::Encrypted, Duty::Nat(1), Duty::Nat(2), Duty::Withdrawn];
+
+#[derive(Debug, Clone)]
+struct Case(Cluster, Duty);
+
+impl Case {
+    fn assignment(&self, node: u64) -> Assignment {
+        let all = self.0.assignment(node);
+        match self.1 {
+            Duty::Turns => all,
+            Duty::Trial => with_duty(all, TunnelDuty::Trial([2, 3].map(|other| facts(other).vtep).into())),
+            Duty::Plain => plain(all),
+            Duty::Encrypted => encrypted(all),
+            Duty::Nat(hidden) => with_nat(all, hidden),
+            Duty::Withdrawn => with_duty(encrypted(all), TunnelDuty::Withdrawn),
+        }
+    }
+}
+
+fn cluster() -> impl Strategy<Value = Case> {
+    let duties = [&[Duty::Turns, Duty::Turns, Duty::Trial, Duty::Plain][..], &ENCRYPTING[..]].concat();
+    (workloads(), sample::select(duties)).prop_map(|(cluster, duty)| Case(cluster, duty))
+}
+
 /// What node 1 should be like.
-fn desired(cluster: &Cluster) -> World {
+fn desired(cluster: &Case) -> World {
     wanted(&cluster.assignment(1))
 }
 
@@ -138,7 +177,7 @@ impl Damage {
         };
         match *self {
             Damage::TakeAway(n) => {
-                let ops = model.plan(&desired(&Cluster::default()));
+                let ops = model.plan(&desired(&Case(Cluster::default(), Duty::Turns)));
                 model.apply_all(&ops[..n.min(ops.len())]);
             }
             Damage::DelLink(n, l) => {
@@ -230,6 +269,27 @@ fn converge(model: &mut Model, desired: &World) -> Result<(), TestCaseError> {
 
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
+
+    /// The host may have had any transport before.
+    #[test]
+    fn in_an_encrypted_cluster_no_vxlan_link_goes_through_the_hosts_namespace(
+        before in cluster(),
+        after in workloads(),
+        duty in sample::select(ENCRYPTING.to_vec()),
+    ) {
+        let (world, mut model) = (desired(&Case(after, duty)), Model::default());
+        model.reach(&desired(&before));
+        model.reach(&world);
+        let is_in_clear = model.has(|it| matches!(it, LinkKind::Vxlan { through, .. } if *through != Ns::Tunnel));
+        prop_assert!(!is_in_clear);
+        // The tunnel is the only way out of its namespace, and leads to the hosts that VXLAN sends to.
+        let links = || model.world.namespaces.values().flat_map(|namespace| namespace.links.values());
+        let hosts = BTreeSet::from_iter(links().flat_map(|link| link.fdb.iter().map(|entry| entry.dst)));
+        let peers = BTreeSet::from_iter(links().flat_map(|link| link.peers.iter().map(|peer| peer.ip)));
+        prop_assert_eq!(&peers, &if matches!(duty, Duty::Withdrawn) { BTreeSet::new() } else { hosts });
+        let inside = model.world.namespaces.get(&Ns::Tunnel).into_iter().flat_map(|it| it.links.keys().cloned());
+        prop_assert_eq!(Vec::from_iter(inside), Vec::from_iter((!peers.is_empty()).then(names::tunnel)));
+    }
 
     /// Otherwise a wanted sysctl would be set again in each round.
     #[test]
