@@ -49,6 +49,10 @@ fn measure(from: (&Host, Ns), to: (&Host, Ns), at: IpAddr, port: u16) -> f64 {
 async fn main() {
     let [a, b] = Host::pair();
     meet([&a, &b]).await;
+    // The table there lets only VXLAN through the tunnel.
+    for host in [&a, &b] {
+        host.run(Ns::Tunnel, "nft flush ruleset");
+    }
     let (mut alone, mut overlay) = (Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let port = 7000 + round as u16;
