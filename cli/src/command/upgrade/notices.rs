@@ -254,6 +254,16 @@ mod tests {
         pb::Service { spec: Some(spec.into()), ..Default::default() }
     }
 
+    #[test]
+    fn the_switch_to_the_tunnel_is_announced_unless_the_cluster_is_to_stay_plain() {
+        let description = Some(pb::NodeDescription { hostname: "m1".to_owned(), ..Default::default() });
+        let mut node = pb::Node { description, ..Default::default() };
+        let of = |node: &pb::Node| of_cluster(&Answers { nodes: vec![node.clone()], ..Answers::default() });
+        assert_advises(&of(&node), &["'shoal cluster upgrade --encrypted=false'"], "without the label");
+        node.labels.insert(ENCRYPTED_LABEL.to_owned(), "false".to_owned());
+        assert_advises(&of(&node), &[], "with the label");
+    }
+
     fn assert_advises(notices: &[Notice], lines: &[&str], case: &str) {
         let fit = notices.iter().zip(lines).all(|(notice, line)| notice.preparation.contains(line));
         assert!(fit && notices.len() == lines.len(), "{case}: {notices:#?}");
