@@ -4,7 +4,12 @@ use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 use rcgen::{CertificateParams, KeyPair};
-use shoal_common::{Level, Mtu, node::NodeDescription, service::Amount};
+use shoal_common::{
+    Level, Mtu,
+    node::NodeDescription,
+    service::Amount,
+    tunnel::{HostTunnel, PublicKey},
+};
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
 use shoal_rt::{Backoff, Identity, peer::MANAGER_NAME, tls};
 use tokio::time::{sleep, timeout};
@@ -58,12 +63,18 @@ async fn ask(
     Ok(Identity::new(key.serialize_der(), granted.certificate_der, granted.ca_der)?)
 }
 
+/// An encrypted cluster admits a host only with a key of its own. A program that knows no such field ignores it.
+fn tunnel(address: Ipv4Addr) -> HostTunnel {
+    let key = PublicKey(std::array::from_fn(|nth| address.octets()[nth % 4]));
+    HostTunnel { passes_trial: true, ..HostTunnel::with(key) }
+}
+
 /// Has no default bridge, because that would take a subnet for each host.
 fn description(number: usize, address: Ipv4Addr) -> NodeDescription {
     NodeDescription {
         boot_id: None,
         unplugged: Vec::new(),
-        tunnel: None,
+        tunnel: Some(tunnel(address)),
         keys: Default::default(),
         generic: Default::default(),
         routes: Vec::new(),
