@@ -6,6 +6,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_proto::pb;
 
+use super::surface::REMOVED;
 use crate::{Lab, Output, Shape, control, eventually};
 
 pub const RECORDED: Shape = Shape { managers: 1, workers: 1 };
@@ -225,6 +226,11 @@ impl User<'_> {
             ensure!(check["Level"] == check["Nodes"][0]["Level"], "{check}");
             Ok(())
         })?;
+        eventually("the cluster has switched to its tunnels", SETTLE_TIMEOUT, || {
+            let info = self.json("info")?.remove(0);
+            ensure!(info["Swarm"]["Cluster"]["Encrypted"] == true, "{}", self.run("m1", "info")?);
+            Ok(())
+        })?;
         for (line, same) in SHOWN {
             let Some(before) = before.get(*line) else { continue };
             eventually(line, SETTLE_TIMEOUT, || compare(line, before, &self.json(line)?, same))?;
@@ -293,7 +299,7 @@ fn compare(line: &str, before: &[Value], now: &[Value], same: &[&str]) -> anyhow
             differences(before, now.pointer(at), at, true, &mut lost);
         }
     }
-    lost.retain(|(at, _)| !CHANGED.contains(&(line, at)));
+    lost.retain(|(at, _)| !CHANGED.contains(&(line, at)) && !REMOVED.contains(&format!("{line} {at}").as_str()));
     ensure!(lost.is_empty(), "{lost:#?}");
     Ok(())
 }

@@ -26,7 +26,9 @@ fn releases() -> anyhow::Result<Vec<PathBuf>> {
 
 fn has_all_of(release: &Path, file: &str, now: &BTreeSet<String>) -> anyhow::Result<()> {
     let promised = fs::read_to_string(release.join(file))?;
-    let lost: Vec<&str> = promised.lines().filter(|line| !now.contains(*line)).collect();
+    let lost: Vec<&str> =
+        promised.lines().filter(|line| !now.contains(*line) && !surface::REMOVED.contains(line)).collect();
+    ensure!(surface::REMOVED.iter().all(|line| !now.contains(*line)), "a line of REMOVED is not gone");
     ensure!(promised.lines().count() > 100 && lost.is_empty(), "{} has {lost:#?}", release.display());
     Ok(())
 }
