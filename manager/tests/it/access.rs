@@ -121,7 +121,9 @@ async fn ask_once(channel: &Channel, call: Call) -> Result<(), Status> {
     let asked = async {
         // Some answers never end, so the first message must do.
         let answers = client.server_streaming(Request::new(()), path, ProstCodec::<(), ()>::default());
-        answers.await?.into_inner().message().await.map(drop)
+        let mut answers = answers.await?.into_inner();
+        // This stream is silent until a manager wants a line. A refusal comes in place of its headers.
+        if call == Call::NodeLinesAwaitLineOrders { Ok(()) } else { answers.message().await.map(drop) }
     };
     timeout(LIMIT, asked).await.unwrap_or_else(|_| panic!("{call:?} has no answer"))
 }
