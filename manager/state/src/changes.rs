@@ -4,7 +4,7 @@
 //! two projections differ. So no kind of change can be forgotten, and the streams of other nodes do nothing.
 
 use shoal_common::{
-    LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId,
+    Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId,
     assignment::EndpointAssignment,
     network::{Driver, NetworkSpec},
     node::Role,
@@ -41,6 +41,7 @@ struct Stale {
     services: BTreeSet<ServiceId>,
     tunnels: BTreeSet<NodeId>,
     managers: bool,
+    trials: bool,
     mesh_peers: BTreeSet<NodeId>,
 }
 
@@ -98,12 +99,12 @@ impl State {
 
     fn touched(&self, before: &State, visible: &mut Visible) -> Touched {
         let (mut touched, mut stale) = (Touched::default(), Stale::default());
-        // Nearly every shared row depends on the transport.
-        if before.cluster.is_some() && before.transport() != self.transport() {
+        // Nearly every shared row depends on whether the cluster is encrypted.
+        if before.cluster.is_some() && before.is_encrypted() != self.is_encrypted() {
             *visible = Visible::of(self);
             return Touched { all: true, ..touched };
         }
-        let has_trials = |state: &State| state.awaits_transport().then(|| state.is_meant_to_be_plain());
+        let has_trials = |state: &State| state.awaits_transport() && !state.is_meant_to_be_plain();
         touched.all |= has_trials(before) != has_trials(self);
         for row in before.tasks.diff(&self.tasks) {
             self.task(before, sides(&row), &mut touched, &mut stale);
@@ -152,15 +153,15 @@ impl State {
         touched.nodes.extend(self.log_hosts.with_other_services(&before.log_hosts));
         for row in before.networks.diff(&self.networks) {
             let [old, new] = sides(&row);
-            if old.map(shown) != new.map(shown) {
+            if old.zip(new).is_some_and(|(old, new)| before.has_turns(old) != self.has_turns(new)) {
+                stale.ingress.extend(&self.publishing);
+            }
+            if old.map(|it| shown(it, before.encrypts(it))) != new.map(|it| shown(it, self.encrypts(it))) {
                 for network in both([old, new]) {
                     let on = network.spec.driver.node();
                     visible.update_network(self, network.id);
                     touched.networks.insert(network.id);
                     touched.nodes.extend(on);
-                }
-                if old.zip(new).is_some_and(|(old, new)| before.has_turns(old) != self.has_turns(new)) {
-                    stale.ingress.extend(&self.publishing);
                 }
                 let access = |network: &Network| network.spec.host_access.then_some(network.has_barrier);
                 touched.all |= old.and_then(access) != new.and_then(access);
@@ -218,6 +219,12 @@ impl State {
         for service in stale.ingress {
             touched.all |= visible.update_ingress(self, service);
         }
+        if stale.trials {
+            let differs = |new: &&Node| {
+                before.nodes.get(&new.id).map(|old| before.tunnel_duty(old)) != Some(self.tunnel_duty(new))
+            };
+            touched.nodes.extend(self.nodes.values().filter(differs).map(|node| node.id));
+        }
         if stale.managers {
             visible.update_managers(self);
             touched.all = true;
@@ -230,6 +237,12 @@ impl State {
         }
         touched.nodes.extend(self.with_other_mesh(before.visible(), visible, &stale.mesh_peers));
         touched.all |= before.visible().key_turn(before) != visible.key_turn(self);
+        let had_turns =
+            |state: &State| state.level >= Level::V0_5 && state.cluster.as_ref().is_some_and(|it| it.keys.turn.0 > 0);
+        if had_turns(before) != had_turns(self) && visible.key_turn(self).is_none() {
+            // The halves of the mesh are joined now.
+            touched.nodes.extend(visible.ingress_nodes().keys().filter(|node| visible.mesh_config(**node).is_some()));
+        }
         // The first route and the last one have changed the ingress rows, which touches all nodes anyway.
         touched.all |= before.proxy != self.proxy && self.has_routes();
         let has_other_rows = before.files.diff(&self.files).next().is_some()
@@ -355,7 +368,7 @@ impl State {
             of_tasks.chain(containers.flat_map(|c| c.endpoints.iter().map(|e| (e.network, c.id)))).chain(of_guests)
         };
         let in_trials = |node: Option<&Node>| node.map(|n| (n.description.vtep, n.takes_part_in_trials()));
-        touched.all |= self.awaits_transport() && in_trials(old) != in_trials(new);
+        stale.trials |= self.awaits_transport() && in_trials(old) != in_trials(new);
         let own = |node: Option<&Node>| node.map(|n| (n.description.vtep, n.description.is_behind_nat()));
         touched.nodes.extend((self.is_encrypted() && own(old) != own(new)).then_some(id));
         let vtep = |node: Option<&Node>| node.map(|n| (n.description.vtep, self.tunnel_peer(n)));
@@ -409,10 +422,10 @@ impl State {
 }
 
 /// The part of a network that assignments contain, which excludes the addresses in use.
-fn shown(network: &Network) -> impl PartialEq {
+fn shown(network: &Network, is_encrypted: bool) -> impl PartialEq {
     let subnets: Vec<&Subnet> = network.subnets().collect();
-    let spec = NetworkSpec { labels: Default::default(), attachable: false, ..network.spec.clone() };
-    (spec, network.vni, network.has_barrier, network.kept_mtu, subnets)
+    let spec = NetworkSpec { labels: Default::default(), attachable: false, encrypted: None, ..network.spec.clone() };
+    (spec, is_encrypted, network.vni, network.has_barrier, network.kept_mtu, subnets)
 }
 
 /// The old and the new value of a row, as far as they exist.

@@ -93,7 +93,7 @@ fn description(number: usize, address: Ipv4Addr) -> NodeDescription {
         default_bridge: None,
         floating: Default::default(),
         own: Default::default(),
-        supports_mesh: false,
+        supports_mesh: true,
         unreached: Default::default(),
         unreached_only: Default::default(),
     }

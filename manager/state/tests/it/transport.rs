@@ -240,9 +240,27 @@ fn each_refusal_has_a_remedy_that_works() {
 }
 
 #[test]
+fn an_upgraded_cluster_switches_by_itself_only_if_every_trial_has_passed() {
+    let mut upgraded = World::at(Level::OLDEST);
+    upgraded.upgrade();
+    equip(&mut upgraded);
+    let [mut split, mut hidden] = [(); 2].map(|()| upgraded.clone());
+    describe(&mut split, 3, |it| it.tunnel.as_mut().unwrap().misses_some = true);
+    for node in [2, 3] {
+        describe(&mut hidden, node, |it| it.tunnel.as_mut().unwrap().peer.is_behind_nat = true);
+    }
+    for mut w in [split, hidden] {
+        assert_eq!(lead(&mut w), None);
+        let awaited = w.state.transport_awaits().unwrap();
+        assert!(awaited.contains("'shoal cluster update --encrypted'"), "{awaited}");
+        switch(&mut w, true);
+    }
+}
+
+#[test]
 fn a_waiting_cluster_encrypts_new_overlays_if_a_host_has_a_public_address() {
-    let mut w = world();
-    w.apply(ENCRYPTED).unwrap();
+    let mut w = World::at(Level::OLDEST);
+    w.upgrade();
     let near = w.network(network("near", &[]));
     describe(&mut w, 3, |it| it.vtep = [203, 0, 113, 3].into());
     let far = w.network(network("far", &[]));

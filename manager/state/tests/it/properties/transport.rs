@@ -29,7 +29,7 @@ pub(super) fn change(state: &State, node: NodeId, network: NetworkId, (b, n, fla
         },
         _ => {
             let peer = TunnelPeer { key: PublicKey([b as u8; 32]), is_behind_nat: b > 8 };
-            let tunnel = (b > 1).then_some(HostTunnel { peer, passes_trial: flag });
+            let tunnel = (b > 1).then_some(HostTunnel { peer, passes_trial: flag, misses_some: b == 7 });
             state.nodes.get(&node).map_or(Command::LeaveCluster { node }, |node| describe(state, node, tunnel))
         }
     }
@@ -38,7 +38,8 @@ pub(super) fn change(state: &State, node: NodeId, network: NetworkId, (b, n, fla
 /// Gets the next host ready for the tunnel. After the last one, it does what the leader does.
 fn step(state: &State) -> Command {
     let hosts = || state.nodes.values().filter(|node| !node.is_gone());
-    if let Some(node) = hosts().find(|node| node.description.tunnel.is_none_or(|it| !it.passes_trial)) {
+    if let Some(node) = hosts().find(|node| node.description.tunnel.is_none_or(|it| !it.passes_trial || it.misses_some))
+    {
         let tunnel = HostTunnel { passes_trial: true, ..HostTunnel::with(PublicKey([node.id.0 as u8; 32])) };
         return describe(state, node, Some(tunnel));
     }
