@@ -61,7 +61,7 @@ fn guard(ports: &[nft::Port]) -> Option<Table> {
 fn vxlan(peers: &[&str], port: u16) -> nft::Vxlan {
     let vni = |n: u32| Vni::try_from(0x1005 + n).unwrap();
     let peers = (0..).zip(peers).map(|(n, ip)| (ip.parse::<IpAddr>().unwrap(), vni(n))).collect();
-    nft::Vxlan { port, peers, overlays: true, untracked: None }
+    nft::Vxlan { port, peers, overlays: true, untracked: None, tunnel_from: None }
 }
 
 async fn write(host: &Host, family: Family, table: &Table) {
@@ -254,7 +254,7 @@ async fn nft_lists_our_tables_like_its_own() {
     let (clients, servers) = (permitted("clients", nft::End::Client), permitted("servers", nft::End::Server));
     let policy = nft::policy(&nft::Permits { clients, servers, ..Default::default() });
     let mac = MacAddr([2, 0x53, 0, 0, 32, 0]);
-    let narrowing = nft::narrowing(&nft::mesh(mac), mac, &["fd00:9::/64".parse().unwrap()].into());
+    let narrowing = nft::narrowing(&nft::mesh(mac, true), mac, &["fd00:9::/64".parse().unwrap()].into());
     let others = [(Family::Policy, policy), (Family::Bridge, nft::only_ip(&narrowing))];
     for (family, table) in tables.chain(of_bridges).chain(others) {
         // Only one table at a time, of whichever family.
