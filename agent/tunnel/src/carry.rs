@@ -154,6 +154,8 @@ impl Tunnel {
         };
         let Some(peer) = peer else { return };
         let mut state = peer.state();
+        // A host at its advertised address listens at our port, also if its own source NAT has sent from another.
+        let from = if from.ip() == state.ip { SocketAddr::new(state.ip, self.port) } else { from };
         let (packet, source): (&[u8], IpAddr) =
             match state.tunn(&self.secret).decapsulate(Some(from.ip()), datagram, buffer) {
                 TunnResult::WriteToTunnelV4(packet, source) => (packet, source.into()),

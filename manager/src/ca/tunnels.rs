@@ -21,10 +21,14 @@ pub(crate) fn check_new(is_encrypted: bool, description: &NodeDescription) -> Re
 /// Refuses a host that the cluster's transport cannot carry. `from` is its source, unless the join may have passed a load balancer.
 pub(crate) fn check_joining(state: &State, from: Option<IpAddr>, description: &NodeDescription) -> Result<(), Invalid> {
     check_new(state.is_encrypted(), description)?;
-    let hosts = state.nodes.values().filter(|node| !node.is_gone()).map(|node| &node.description);
-    if let Some(host) = hosts.chain([description]).find(|host| state.is_encrypted() && !host.supports_mesh) {
+    let mut hosts = state.nodes.values().filter(|node| !node.is_gone()).map(|node| &node.description);
+    // `init` has accepted the first host, which needed no mesh while it was alone.
+    let first = hosts.next().filter(|_| hosts.next().is_none());
+    if let Some(host) = first.into_iter().chain([description]).find(|host| state.is_encrypted() && !host.supports_mesh)
+    {
         let why = "its kernel does not allow the routing mesh in a user namespace, so published ports would pass between hosts in \
-                   clear; to accept that, run 'shoal cluster update --encrypted=false'";
+                   clear; to accept that, run 'shoal cluster update --encrypted=false' on a manager; --encrypted after the join then \
+                   ends those paths instead";
         return Err(Invalid::because("host", &host.hostname, why));
     }
     let router = from.map(|from| from.to_canonical()).filter(|from| is_foreign(*from, description));

@@ -30,6 +30,28 @@ nft 'table ip cloud {
 const PUBLIC_HOST: &str = "ip -4 address flush dev eth0; ip address add 203.0.113.2/24 dev eth0
     ip route add default via 203.0.113.1";
 
+/// The route of each host chooses its first address.
+#[test]
+fn hosts_that_advertise_second_addresses_pass_firewalls_that_admit_only_those() -> anyhow::Result<()> {
+    in_lab_without_cluster(Shape { managers: 1, workers: 2 }, |lab| {
+        let hosts = [("m1", "172.31.0.201"), ("w1", "172.31.0.202"), ("w2", "172.31.0.203")];
+        let firewall = "nft 'table inet outside { chain in { type filter hook input priority filter; ct state established accept
+            iifname eth0 meta l4proto udp ip saddr != 172.31.0.201-172.31.0.203 drop; iifname eth0 udp dport != 4789 drop; }; }'";
+        for (host, address) in hosts {
+            lab.exec(host, ["sh", "-ec", &format!("ip address add {address}/24 dev eth0; {firewall}")])?.success()?;
+        }
+        shoal(lab, &format!("init --advertise-addr {}", hosts[0].1))?;
+        let token = shoal(lab, "join-token -q worker")?;
+        for (host, address) in &hosts[1..] {
+            lab.shoal(host, ["join", "--token", token.trim(), "--advertise-addr", address, hosts[0].1])?.success()?;
+        }
+        lab.import("page")?;
+        shoal(lab, "network create -d overlay blue")?;
+        shoal(lab, "service create --name web --mode global --network blue page serve")?;
+        all_talk(lab, 1390)
+    })
+}
+
 #[test]
 fn hosts_behind_a_translating_router_form_a_cluster_and_keep_it_when_an_address_changes() -> anyhow::Result<()> {
     in_lab_without_cluster(Shape { managers: 1, workers: 2 }, |lab| {

@@ -106,9 +106,7 @@ impl State {
             Driver::Overlay => {
                 // A cluster that waits to be encrypted must not begin to send a new network over the internet in clear.
                 let has_public_host = || self.nodes.values().any(|node| is_public(node.description.vtep));
-                // One that was plain may never have opened the ports of turns.
-                let may_turn = self.cluster.as_ref().is_some_and(|it| !it.is_switch_asked || it.keys.turn > Turn(0));
-                let is_due = self.transport().is_none() && may_turn && !self.is_meant_to_be_plain();
+                let is_due = self.transport().is_none() && !self.is_meant_to_be_plain();
                 let of_new = || (is_due && (by_default || has_public_host())).then_some(true);
                 // Earlier releases have set the option by themselves, so no file ends it by its silence.
                 Ok(spec.encrypted.or_else(|| old.map_or_else(of_new, |old| old.encrypted)))

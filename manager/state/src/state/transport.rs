@@ -114,7 +114,10 @@ impl State {
                     format!("{names} must get the kernel module wireguard or /dev/net/tun, and a restart of the daemon")
                 }
                 Awaited::OutsideMesh => {
-                    format!("{names} must get a kernel that allows the routing mesh in a user namespace")
+                    format!(
+                        "the kernel of {names} does not allow the routing mesh in a user namespace: get one that does, or, if published \
+                         ports need not lead from or to those hosts, run 'shoal cluster update --encrypted'"
+                    )
                 }
                 Awaited::AtBorder => format!(
                     "UDP port {port} is closed between some of {names}: open it, or, if those hosts never talk, run 'shoal \
@@ -142,7 +145,7 @@ impl State {
             }
             let Some(tunnel) = node.description.tunnel else { return Some(Awaited::WithoutTunnel) };
             let causes = [
-                (has_several && !node.description.supports_mesh, Awaited::OutsideMesh),
+                (!is_asked && has_several && !node.description.supports_mesh, Awaited::OutsideMesh),
                 (!tunnel.passes_trial, Awaited::Unreached),
                 (!is_asked && tunnel.misses_some, Awaited::AtBorder),
                 (!is_asked && is_untried && node.takes_part_in_trials(), Awaited::Untried),
