@@ -54,7 +54,7 @@ fn workers_that_accept_no_connection_are_entered_and_released_to_from_every_mana
             "service create --name home --constraint node.hostname==w2 --network blue -p 8080:80 page serve",
         )?;
         for host in ["m1", "w1"] {
-            shoal(lab, host, "run -d --name asker --network blue page idle")?;
+            shoal(lab, host, &format!("run -d --name on-{host} --network blue page idle"))?;
         }
         w2_serves(lab)?;
         let refused = lab.shoal("m1", ["cluster", "update", "--encrypted=false"])?;
@@ -105,7 +105,7 @@ fn form_cluster(lab: &Lab) -> anyhow::Result<()> {
 fn w2_serves(lab: &Lab) -> anyhow::Result<()> {
     for (host, address) in [("m1", M1), ("w1", "172.31.0.101")] {
         let ask = format!(
-            "shoal exec asker timeout 2 wget -qO- http://home/; curl -sSf --noproxy '*' -m 2 http://{address}:8080/"
+            "shoal exec on-{host} timeout 2 wget -qO- http://home/; curl -sSf --noproxy '*' -m 2 http://{address}:8080/"
         );
         eventually(&format!("w2 answers {host}"), SETTLE_TIMEOUT, || lab.exec(host, ["sh", "-ec", &ask])?.success())?;
     }

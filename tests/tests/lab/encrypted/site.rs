@@ -13,6 +13,10 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(6);
 const W2: [u8; 4] = [172, 31, 0, 102];
 /// Echoes at port 7, and serves HTTP at port 80.
 const SERVER: &str = "--constraint node.hostname==w1 page sh -c 'nc -ll -p 7 -e cat & exec serve'";
+/// A client of the published ports on a second link of w2, so that its own packets do not cross the switch.
+const OUTSIDE: &str = "ip netns add outside; ip link add out0 up type veth peer name eth0 netns outside
+    ip address add 198.51.100.1/24 dev out0
+    ip netns exec outside sh -ec 'ip address add 198.51.100.2/24 dev eth0; ip link set eth0 up; ip route add default via 198.51.100.1'";
 
 pub(super) struct Site<'l> {
     pub(super) lab: &'l Lab,
@@ -28,6 +32,7 @@ impl<'l> Site<'l> {
     pub(super) fn open(lab: &'l Lab, options: &str) -> anyhow::Result<Self> {
         let site = Self { lab, ports: vec![("mesh", 7000)] };
         lab.import("page")?;
+        site.sh("w2", OUTSIDE)?;
         site.sh("m1", &format!("shoal network create -d overlay -o host-access {options} green"))?;
         site.create(&format!("--name echo --network green -p 7000:7 {SERVER}"))?;
         site.create("--name client --network green --constraint node.hostname==w2 page idle")?;
@@ -80,9 +85,10 @@ impl<'l> Site<'l> {
     pub(super) fn load(&self, tasks: &[Task]) -> anyhow::Result<Load> {
         let [client, echo, ..] = tasks else { anyhow::bail!("a client and a server are missing in {tasks:?}") };
         let [inside, on_host] = [client.process, self.lab.init("w2")?].map(|pid| format!("/proc/{pid}/ns/net"));
+        let outside = format!("/proc/{}/root/run/netns/outside", self.lab.init("w2")?);
         let server: IpAddr = echo.address.split('/').next().unwrap_or_default().parse()?;
         let mut ways = vec![("overlay", &inside, server, 7), ("host", &on_host, server, 7)];
-        ways.extend(self.ports.iter().map(|(path, port)| (*path, &on_host, IpAddr::from(W2), *port)));
+        ways.extend(self.ports.iter().map(|(path, port)| (*path, &outside, IpAddr::from(W2), *port)));
         let mut all = Vec::new();
         for (path, netns, ip, port) in ways {
             all.push(eventually(path, SETTLE_TIMEOUT, || Held::open(path, netns, (ip, port).into()))?);
