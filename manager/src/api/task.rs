@@ -44,6 +44,9 @@ pub(super) async fn restart(
     asked: pb::RestartTaskRequest,
 ) -> Result<pb::RestartTaskReply, Refusal> {
     let request = request(&asked.request_id, caller, Call::ControlRestartTask, &asked)?;
+    if asked.task == 0 {
+        return Err(Invalid::new("task", 0, "the id of a task").into());
+    }
     let grace = asked.grace_ms.map(Duration::from_millis);
     if let Some(grace) = grace.filter(|grace| *grace > GRACE_MAX) {
         return Err(Invalid::new("timeout", grace.as_secs(), format!("at most {} seconds", GRACE_MAX.as_secs())).into());

@@ -106,6 +106,7 @@ fn a_new_service_does_not_start_empty_in_the_place_of_a_database() {
         (&db(), "postgis", renamed, "down"),
     ] {
         let (mut lab, mut new) = (running(old, Holds::Database), service("shop_pg", image, mounts));
+        new.container.args.clone_from(&old.container.args);
         match way {
             "docker" => _ = lab.propose(Command::RemoveService { service: id(&lab, "shop_db") }).unwrap(),
             "down" => down(&mut lab),

@@ -69,6 +69,7 @@ fn histories_of_transports_begin_plain_waiting_and_encrypted() {
         for roll in rolls {
             w.apply(command(&w.state, roll)).unwrap();
         }
+        eprintln!("after {steps} steps, the cluster awaits {:?}", w.state.transport_awaits());
         w.state.transport()
     };
     assert_eq!(STEPS.map(after), [Some(Transport::Vxlan), None, Some(Transport::WireGuard)]);
