@@ -132,7 +132,7 @@ fn a_guest_keeps_its_mtu_when_the_cluster_is_encrypted(lab: &Lab) -> anyhow::Res
     w1.add("wide", &w1.config("bare", &json!({}))?)?;
     let in_clear = || {
         let capture = Capture::start(lab)?;
-        answers(lab, "w1", "ip netns exec wide ping -M do -c 1 -W 2 -s 1422 10.21.0.9")?;
+        answers(lab, "w1", "ip netns exec wide ping -M dont -c 1 -W 2 -s 1422 10.21.0.9")?;
         answers(lab, "w1", &format!("ip netns exec wide {}", curl(&format!("10.21.0.9/?{}", canary("guest")))))?;
         answers(lab, "w1", &curl(&format!("10.21.0.9/?{}", canary("host"))))?;
         capture.in_clear()
