@@ -73,7 +73,7 @@ start_daemon() {
     pid=$!
     trap 'kill $pid; wait $pid || true' EXIT
     until_true "$engine" images || { tail "$work/log" >&2; return 1; }
-    [ "$engine" = docker ] || shoal init >/dev/null
+    [ "$engine" = docker ] || shoal init --encrypted=false >/dev/null
     "$engine" image import --change 'ENV PATH=/bin' "$inputs/image.tar" $image >/dev/null
 }
 

@@ -229,7 +229,7 @@ look() {
     { $2 ip route; $2 ip -6 route | grep -v ^fe80; } | sed 's/ pref medium//; s/ *$//'
     $2 ip neigh show nud permanent
     $2 bridge fdb show | grep ' dst '
-    $2 nft list ruleset
+    $2 nft --stateless list ruleset
 }
 {
     look host | sed 's/^/host /'
