@@ -18,7 +18,7 @@ use crate::world::{World, description, init, init_at, network, register};
 use dice::{Dice, KINDS, KINDS_OF_SERVICES, KINDS_OF_SNAPSHOTS, KINDS_OF_TRANSPORTS, TRANSPORT, command};
 
 /// The arguments of [`switching`] with which histories begin.
-const STEPS: [usize; 3] = [0, 3, 5];
+const STEPS: [usize; 3] = [0, 3, 6];
 
 /// The state of a manager whose version of Shoal words its messages differently.
 fn reworded(state: &State) -> State {
@@ -51,7 +51,7 @@ fn cluster(level: Level) -> Vec<Command> {
     commands
 }
 
-/// [`cluster`], with a network for guests, after so many steps of its switch to the tunnel. 0 leaves it plain, and 5 encrypt it.
+/// [`cluster`], with a network for guests, after so many steps of its switch to the tunnel. 0 leaves it plain, and 6 encrypt it.
 fn switching(steps: usize) -> (Vec<Command>, Vec<Dice>) {
     let mut first = cluster(Level::KNOWN);
     first.push(Command::CreateNetwork { spec: NetworkSpec { attachable: true, ..network("open", &[]) } });
@@ -69,7 +69,6 @@ fn histories_of_transports_begin_plain_waiting_and_encrypted() {
         for roll in rolls {
             w.apply(command(&w.state, roll)).unwrap();
         }
-        eprintln!("after {steps} steps, the cluster awaits {:?}", w.state.transport_awaits());
         w.state.transport()
     };
     assert_eq!(STEPS.map(after), [Some(Transport::Vxlan), None, Some(Transport::WireGuard)]);

@@ -12,7 +12,7 @@ pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 const LONGEST_PAUSE: Duration = Duration::from_secs(6);
 const W2: [u8; 4] = [172, 31, 0, 102];
 /// Echoes at port 7, and serves HTTP at port 80.
-const SERVER: &str = "--constraint node.hostname==w1 page sh -c 'nc -ll -p 7 -e cat & exec serve'";
+const SERVER: &str = "nc -ll -p 7 -e cat & exec serve";
 /// A client of the published ports on a second link of w2, so that its own packets do not cross the switch.
 const OUTSIDE: &str = "ip netns add outside; ip link add out0 up type veth peer name eth0 netns outside
     ip address add 198.51.100.1/24 dev out0
@@ -33,21 +33,25 @@ impl<'l> Site<'l> {
         let site = Self { lab, ports: vec![("mesh", 7000)] };
         lab.import("page")?;
         site.sh("w2", OUTSIDE)?;
-        site.sh("m1", &format!("shoal network create -d overlay -o host-access {options} green"))?;
-        site.create(&format!("--name echo --network green -p 7000:7 {SERVER}"))?;
-        site.create("--name client --network green --constraint node.hostname==w2 page idle")?;
+        lab.shoal("m1", format!("network create -d overlay -o host-access {options} green").split_whitespace())?
+            .success()?;
+        site.create("--name echo --network green -p 7000:7", "w1", SERVER)?;
+        site.create("--name client --network green", "w2", "exec idle")?;
         Ok(site)
     }
 
     /// Adds a server that has no network, with a published port and the route `bare.test`.
     pub(super) fn with_bare_service(mut self) -> anyhow::Result<Self> {
-        self.create(&format!("--name bare -p 7001:7 --route bare.test:80 {SERVER}"))?;
+        self.create("--name bare -p 7001:7 --route bare.test:80", "w1", SERVER)?;
         self.ports.push(("bare", 7001));
         Ok(self)
     }
 
-    pub(super) fn create(&self, flags: &str) -> anyhow::Result<()> {
-        self.sh("m1", &format!("shoal service create -q --no-resolve-image --update-monitor 0s {flags}")).map(drop)
+    pub(super) fn create(&self, flags: &str, host: &str, script: &str) -> anyhow::Result<()> {
+        let create = format!(
+            "service create -q --no-resolve-image --update-monitor 0s --constraint node.hostname=={host} {flags}"
+        );
+        self.lab.shoal("m1", create.split(' ').chain(["page", "sh", "-c", script]))?.success().map(drop)
     }
 
     pub(super) fn sh(&self, host: &str, script: &str) -> anyhow::Result<String> {

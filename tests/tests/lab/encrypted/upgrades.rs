@@ -130,7 +130,7 @@ fn upgrade(site: &Site<'_>, tasks: &[Task], is_open: bool) -> anyhow::Result<()>
         lab.lab([how, host])?.success()?;
         lab.lab(["start".as_ref(), "--daemon".as_ref(), program.as_os_str(), host.as_ref()])?.success()
     };
-    site.create("--name other --network green --constraint node.hostname==w3 page serve")?;
+    site.create("--name other --network green", "w3", "exec serve")?;
     for host in ["m1", "w1", "w3"] {
         restart("stop", host)?;
     }
