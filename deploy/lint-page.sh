@@ -1,16 +1,19 @@
 #!/usr/bin/env bash
 # Checks the format, lints and types of the page of `shoal ui`, and the format and lints of the tests that are Python.
-# Biome, TypeScript and Ruff come from conda-forge, into target/page. Needs micromamba.
+# Node.js and Ruff come from conda-forge, and Biome and TypeScript from npm, into target/page. Needs micromamba.
 # With --fetch, it only downloads them. With --fix, it first corrects what it can.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
 . deploy/steps.sh
 
 dir=$PWD/target/page
-[ -e "$dir/bin/ruff" ] || micromamba create -y -q -p "$dir" -c conda-forge biome=2.4 typescript=5.9 ruff=0.16 || exit
+PATH=$dir/bin:$PATH
+if [ ! -e "$dir/lib/node_modules/@biomejs/biome" ]; then
+    rm -rf "$dir"
+    micromamba create -y -q -p "$dir" -c conda-forge nodejs=26 ruff=0.16 || exit
+    npm install --silent --global --prefix "$dir" --ignore-scripts typescript@7.1.2 @biomejs/biome@2.6.13 || exit
+fi
 [ "$*" != --fetch ] || exit 0
-# conda-forge's tsc finds its files by this variable.
-export CONDA_PREFIX=$dir PATH=$dir/bin:$PATH
 
 test=(--no-cache --quiet --line-length 120 "$PWD/tests/tests/lab/ui/browser.py" "$PWD/tests/bench/picture.py"
     "$PWD/tests/tests/lab/shapes/shapes.py" "$PWD/tests/scripts/delay.py" "$PWD/tests/scripts/slow-link.py"
