@@ -11,7 +11,7 @@ deps_repo=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 rust_wanted() { sed -n 's/^rust-version = "\(.*\)"/\1/p' "$deps_repo/Cargo.toml"; }
 
 # The toolchain that is installed where none is new enough. CI denies clippy's warnings, and each version has new ones.
-rust_installed=1.95.0
+rust_installed=1.100.1
 
 have() { command -v "$1" >/dev/null 2>&1; }
 

@@ -36,16 +36,31 @@ macro_rules! id {
     };
 }
 
-id!(/// A host of the cluster. Also its Raft node id: reuse could split a cluster, so there is none.
-    NodeId, "node");
-id!(/// A network.
-    NetworkId, "net");
-id!(/// A service.
-    ServiceId, "svc");
-id!(/// Somebody who may call the managers with a key.
-    UserId, "user");
-id!(/// What runs on a host: a task, a sidecar, a standalone container, a pod or a guest. Hosts treat them alike.
-    WorkloadId, "task");
+id!(
+    /// A host of the cluster. Also its Raft node id: reuse could split a cluster, so there is none.
+    NodeId,
+    "node"
+);
+id!(
+    /// A network.
+    NetworkId,
+    "net"
+);
+id!(
+    /// A service.
+    ServiceId,
+    "svc"
+);
+id!(
+    /// Somebody who may call the managers with a key.
+    UserId,
+    "user"
+);
+id!(
+    /// What runs on a host: a task, a sidecar, a standalone container, a pod or a guest. Hosts treat them alike.
+    WorkloadId,
+    "task"
+);
 
 /// A workload that is one scheduled instance of a service. A replacement is another task.
 pub use WorkloadId as TaskId;

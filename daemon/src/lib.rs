@@ -252,8 +252,8 @@ async fn serve(config: Config, threads: Threads, build: Build) -> anyhow::Result
     tasks.forever("guests", async move { shutdown.run_until_cancelled(guests.tidy()).await.unwrap_or(()) });
     tracing::info!(socket = %config.socket.display(), "ready");
     // Has an effect only under systemd.
-    let _ = sd_notify::notify(false, &[sd_notify::NotifyState::Ready]);
-    if let Some(patience) = watchdog::patience() {
+    let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);
+    if let Some(patience) = sd_notify::watchdog_enabled() {
         tasks.forever("signs of life", watchdog::run(patience, threads.clone(), tasks.shutdown()));
     }
 

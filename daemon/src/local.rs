@@ -132,13 +132,10 @@ impl LocalNode for Local {
         }
         let unread = |why| Status::failed_precondition(format!("cannot restore from {access}: {why}"));
         let backup = storage.read_state(&access, &mut warnings).await.map_err(unread)?;
-        let ((nodes, networks, services), head) = (backup.counts(), backup.head.clone());
+        let (contents, head) = (backup.contents(), backup.head.clone());
         let (taken, uploads) = (shoal_docker::text::rfc3339(head.taken.0), backup.uploads());
         let age = shoal_docker::text::ago(head.taken.0, shoal_rt::clock::now().0).to_lowercase();
-        let summary = format!(
-            "Cluster: {}\nTaken: {taken} ({age})\nNodes: {nodes}\nNetworks: {networks}\nServices: {services}\nUploads: {uploads}",
-            head.cluster
-        );
+        let summary = format!("Cluster: {}\nTaken: {taken} ({age})\n{contents}\nUploads: {uploads}", head.cluster);
         if r.dry_run {
             return Ok(Response::new(pb::RestoreFromReply { manager: None, summary, warnings }));
         }

@@ -6,19 +6,13 @@ use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-/// How long systemd waits for a ping. `None` if the watchdog is off.
-pub(super) fn patience() -> Option<Duration> {
-    let mut micros = 0;
-    sd_notify::watchdog_enabled(false, &mut micros).then(|| Duration::from_micros(micros))
-}
-
 /// Sends pings as long as all async runtimes make progress. This task runs on the daemon's main runtime, and before
 /// each ping it runs a task on each of the others.
 pub(super) async fn run(patience: Duration, threads: Threads, end: CancellationToken) {
     while !end.is_cancelled() {
         apart::on(&threads.raft, async {}).await;
         apart::on(&threads.hosts, async {}).await;
-        if let Err(error) = sd_notify::notify(false, &[sd_notify::NotifyState::Watchdog]) {
+        if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Watchdog]) {
             tracing::warn!(%error, "cannot tell systemd that this daemon is alive");
         }
         end.run_until_cancelled(sleep(patience / 3)).await;

@@ -1,17 +1,13 @@
 //! What all HTTP requests to servers outside the cluster share.
 
 use reqwest::{Client, ClientBuilder, Response, header::RETRY_AFTER, redirect::Policy};
-use rustls::{ClientConfig, RootCertStore, crypto::ring};
-use std::{
-    sync::Arc,
-    time::{Duration, SystemTime},
-};
+use rustls::{ClientConfig, RootCertStore};
+use std::time::{Duration, SystemTime};
 
 /// Trusts the system's CAs and `roots`. It obeys `HTTPS_PROXY` and `NO_PROXY`, and follows no redirect.
 pub(crate) fn client(mut roots: RootCertStore) -> Result<ClientBuilder, String> {
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let tls =
-        ClientConfig::builder_with_provider(Arc::new(ring::default_provider())).with_safe_default_protocol_versions();
+    let tls = ClientConfig::builder_with_provider(shoal_rt::tls::provider()).with_safe_default_protocol_versions();
     let tls = tls.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth();
     Ok(Client::builder().tls_backend_preconfigured(tls).redirect(Policy::none()))
 }

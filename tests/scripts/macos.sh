@@ -9,8 +9,8 @@ cd "$(dirname "$0")/../.."
 deps build
 
 dir=$PWD/target/cross
-[ -e "$dir/bin/zig" ] || micromamba create -y -q -p "$dir" -c conda-forge rust=1.94 rust-std-aarch64-apple-darwin=1.94 \
-    rust-std-aarch64-unknown-linux-gnu=1.94 zig=0.15
+[ -e "$dir/bin/zig" ] || micromamba create -y -q -p "$dir" -c conda-forge rust=1.100 rust-std-aarch64-apple-darwin=1.100 \
+    rust-std-aarch64-unknown-linux-gnu=1.100 zig=0.15
 # Zig names the target in its own way, and has its own copy of the system's library. Rust does not need iconv.
 cat >"$dir/bin/macos-cc" <<'END'
 #!/bin/sh

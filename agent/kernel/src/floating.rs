@@ -6,14 +6,14 @@
 
 use ipnet::IpNet;
 use nix::libc;
+use nix::libc::NETLINK_ROUTE;
 use rtnetlink::{
     packet_core::{NLM_F_CREATE, NLM_F_REPLACE},
     packet_route::{
         AddressFamily, RouteNetlinkMessage,
-        address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo},
+        address::{AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage},
         link::{LinkFlags, LinkLayerType},
     },
-    sys::protocols::NETLINK_ROUTE,
 };
 use shoal_common::MacAddr;
 use socket2::{Domain, SockAddr, SockAddrStorage, SockFilter, Type};
@@ -94,7 +94,7 @@ impl Addresses {
     fn link(&mut self, index: u32) -> Result<Option<Link>, Refusal> {
         Ok(route::link(&mut self.0, index)?.and_then(|link| {
             let flags = link.header.flags;
-            let resolves = link.header.link_layer_type == LinkLayerType::Ether && !flags.contains(LinkFlags::Noarp);
+            let resolves = link.header.link_layer_type == LinkLayerType::Ether && !flags.contains(LinkFlags::NoArp);
             let mac =
                 route::mac(&link).filter(|_| resolves && flags.contains(LinkFlags::Running) && !is_ours(&link))?;
             Some(Link { index, mac })
@@ -108,19 +108,19 @@ impl Addresses {
 
     /// Adds the address, or begins its lifetime again.
     pub fn renew(&mut self, ip: IpAddr, link: u32) -> Result<(), Refusal> {
-        let mut lifetime = CacheInfo::default();
+        let mut lifetime = AddressCacheInfo::default();
         lifetime.ifa_valid = LIFETIME_SECONDS;
         let mut message = AddressMessage::default();
         message.header.family = if ip.is_ipv4() { AddressFamily::Inet } else { AddressFamily::Inet6 };
         message.header.prefix_len = IpNet::from(ip).prefix_len();
         message.header.index = link;
         // Skip duplicate address detection, because the caller has already probed for the address.
-        let no_dad = if ip.is_ipv6() { AddressFlags::Nodad } else { AddressFlags::empty() };
+        let no_dad = if ip.is_ipv6() { AddressFlags::NoDad } else { AddressFlags::empty() };
         message.attributes = vec![
             AddressAttribute::Local(ip),
             AddressAttribute::Address(ip),
             AddressAttribute::CacheInfo(lifetime),
-            AddressAttribute::Flags(AddressFlags::Noprefixroute | no_dad),
+            AddressAttribute::Flags(AddressFlags::NoPrefixRoute | no_dad),
         ];
         self.0.ask_one(route::encode(&RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_REPLACE))
     }
@@ -150,7 +150,7 @@ pub(crate) fn is_floating(message: &AddressMessage) -> bool {
     is_alone && message.attributes.iter().any(floats)
 }
 
-pub(crate) fn is_brief(lifetime: &CacheInfo) -> bool {
+pub(crate) fn is_brief(lifetime: &AddressCacheInfo) -> bool {
     lifetime.ifa_preferred == 0 && lifetime.ifa_valid <= LIFETIME_SECONDS
 }
 

@@ -37,7 +37,7 @@ pub(crate) fn observe(
     now.flows.retain(|flow| !stale.iter().any(|among| among.holds(flow)));
     now.flows.extend(conntrack::flows(&mut namespace.filter(), &stale)?.into_iter().filter(matter));
     let flows = now.flows.clone();
-    *kept = Some(now).filter(|_| !digest.is_empty());
+    *kept = (!digest.is_empty()).then_some(now);
     Ok(flows)
 }
 

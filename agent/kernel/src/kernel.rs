@@ -73,6 +73,15 @@ impl Kernel {
         blocking(move || shoal_tunnel::is_available() || matches!(inner.host().enter(Wireguard::open), Ok(Ok(_)))).await
     }
 
+    /// The name of another program's VXLAN link at this port. It shares its socket with our VXLAN links, but not with WireGuard.
+    pub async fn foreign_vxlan(&self, port: u16) -> Result<Option<String>, Error> {
+        let inner = self.inner.clone();
+        let links = blocking(move || route::links(&mut inner.host().route())).await;
+        let links = links.map_err(|source| Error::Observe { ns: Ns::Host, what: "links", source })?;
+        let found = links.iter().find(|link| !is_ours(link) && route::is_vxlan_at(link, port));
+        Ok(found.and_then(route::name).map(ToOwned::to_owned))
+    }
+
     /// Lists the host's namespace, those of guests, and all that we or an earlier daemon have created.
     pub fn namespaces(&self) -> Result<BTreeSet<Ns>, Error> {
         self.inner.list()
@@ -85,10 +94,10 @@ impl Kernel {
     }
 
     /// Applies one op.
-    pub async fn apply(&self, op: &Op) -> Result<(), apply::OpError> {
+    pub async fn apply(&self, op: &Op) -> Result<(), Box<apply::OpError>> {
         match self.apply_all(std::slice::from_ref(op)).await.pop() {
             None => Ok(()),
-            Some((_, error)) => Err(error),
+            Some((_, error)) => Err(error.into()),
         }
     }
 

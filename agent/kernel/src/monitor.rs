@@ -5,17 +5,15 @@
 //! Changes that the kernel makes by itself (neighbours that come and go, cached routes) must be ignored, or the passes
 //! would never end.
 
+use nix::libc::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use nix::{
     errno::Errno,
     sys::socket::{MsgFlags, recv},
 };
 use parking_lot::Mutex;
 use rtnetlink::{
-    packet_route::address::CacheInfo,
-    sys::{
-        self, SocketAddr,
-        protocols::{NETLINK_NETFILTER, NETLINK_ROUTE},
-    },
+    packet_route::address::AddressCacheInfo,
+    sys::{self, SocketAddr},
 };
 use shoal_plan::{Firewall, Ns};
 use std::{collections::BTreeSet, io, net::IpAddr, os::fd::AsRawFd, sync::Arc};
@@ -110,13 +108,13 @@ impl Subscriptions {
     }
 }
 
-fn subscribe(protocol: isize, groups: &[u32]) -> io::Result<sys::Socket> {
-    let mut socket = sys::Socket::new(protocol)?;
+fn subscribe(protocol: i32, groups: &[u32]) -> io::Result<sys::Socket> {
+    let socket = sys::Socket::new(protocol)?;
     socket.bind(&SocketAddr::new(0, 0))?;
     for group in groups {
         socket.add_membership(*group)?;
     }
-    socket.set_non_blocking(true)?;
+    socket.set_nonblocking(true)?;
     Ok(socket)
 }
 
@@ -220,7 +218,8 @@ const IFADDRMSG: usize = 8;
 /// Whether a notification only says that the lifetime of a floating address has begun again.
 fn renews_floating(payload: &[u8]) -> bool {
     const IFA_CACHEINFO: u16 = 6;
-    let lifetime = payload.get(IFADDRMSG..).and_then(|rest| CacheInfo::parse(attribute(rest, IFA_CACHEINFO)?).ok());
+    let lifetime =
+        payload.get(IFADDRMSG..).and_then(|rest| AddressCacheInfo::parse(attribute(rest, IFA_CACHEINFO)?).ok());
     lifetime.is_some_and(|lifetime| is_brief(&lifetime) && lifetime.tstamp != lifetime.cstamp)
 }
 

@@ -1,7 +1,7 @@
 //! One open network namespace: a handle on it, and sockets that belong to it.
 
+use nix::libc::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use parking_lot::{Mutex, MutexGuard};
-use rtnetlink::sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use shoal_plan::{Firewall, Flow, Ns};
 use std::{
     collections::{BTreeMap, BTreeSet},

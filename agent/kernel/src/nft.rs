@@ -5,7 +5,7 @@
 //! the one taken after our last write.
 
 use nix::errno::Errno;
-use rtnetlink::sys::protocols::NETLINK_NETFILTER;
+use nix::libc::NETLINK_NETFILTER;
 use shoal_plan::{
     Backend, Set, Shared, differences,
     nft::{Anchor, Chain, Family},

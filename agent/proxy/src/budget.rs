@@ -211,7 +211,7 @@ impl Account {
     pub(crate) fn reserve_answer(&self) -> Option<Reservation> {
         let budget = &self.budget;
         let more = |bytes: u64| Some(bytes + UNSEEN_BYTES).filter(|sum| *sum <= budget.limit / BESIDE_SHARE);
-        let is_beside = budget.beside.fetch_update(Relaxed, Relaxed, more).is_ok();
+        let is_beside = budget.beside.try_update(Relaxed, Relaxed, more).is_ok();
         let reservation = Reservation { budget: Arc::clone(budget), is_beside };
         let used = || budget.used.fetch_add(UNSEEN_BYTES, Relaxed) + UNSEEN_BYTES;
         (is_beside || self.may_keep(UNSEEN_BYTES, used())).then_some(reservation)
@@ -269,7 +269,7 @@ impl Charge {
                 account.budget.collected.fetch_sub(less, Relaxed);
             }
             let freed = |freeing: u64| (freeing > 0).then(|| freeing.saturating_sub(less));
-            if let Ok(freeing) = account.freeing.fetch_update(Relaxed, Relaxed, freed) {
+            if let Ok(freeing) = account.freeing.try_update(Relaxed, Relaxed, freed) {
                 account.budget.freeing.fetch_sub(freeing.min(less), Relaxed);
             }
         }

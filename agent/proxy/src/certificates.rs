@@ -10,6 +10,7 @@ use rustls::{
 };
 use serde::{Deserialize, Serialize};
 use shoal_common::{file::Content, route::HostName};
+use shoal_rt::tls::provider;
 use std::{
     collections::{BTreeMap, HashMap},
     error::Error,
@@ -57,7 +58,7 @@ impl Certificates {
     }
 
     pub(crate) fn server(self: Arc<Self>) -> Result<ServerConfig, rustls::Error> {
-        let builder = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let builder = ServerConfig::builder_with_provider(provider());
         let mut config = builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_cert_resolver(self);
         config.alpn_protocols = vec![H2.to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
         config.ticketer = ring::Ticketer::new()?;
@@ -67,7 +68,7 @@ impl Certificates {
 
 fn load(pair: &KeyPair) -> Result<CertifiedKey, Box<dyn Error + Send + Sync>> {
     let chain = CertificateDer::pem_slice_iter(pair.chain.as_bytes()).collect::<Result<_, _>>()?;
-    Ok(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(&pair.key.0)?, &ring::default_provider())?)
+    Ok(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(&pair.key.0)?, &provider())?)
 }
 
 impl ResolvesServerCert for Certificates {

@@ -40,7 +40,7 @@ pub(crate) fn loosest(path: &str) -> Option<Vec<u8>> {
     for segment in plain.split(|b| matches!(b, b'/' | b'\\')) {
         let segment = segment.split(|b| matches!(b, b';' | b'?' | b'#' | 0)).next().unwrap_or_default().trim_ascii();
         match segment.iter().rposition(|b| !matches!(b, b'.' | b' ')) {
-            Some(last) => loose.extend([b'/'].iter().chain(&segment[..=last]).map(u8::to_ascii_lowercase)),
+            Some(last) => loose.extend(b"/".iter().chain(&segment[..=last]).map(u8::to_ascii_lowercase)),
             None if matches!(segment, b"." | b"..") => return None,
             None => {}
         }

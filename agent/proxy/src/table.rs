@@ -265,7 +265,7 @@ impl Route {
 mod tests {
     use super::*;
     use crate::task::Lease;
-    use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
     /// Each share has a path, a service, a weight, and its tasks: `+` serves, `-` is ending.
     fn config(shares: &[(&str, &str, Option<u8>, &str)]) -> Config {

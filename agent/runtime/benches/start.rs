@@ -136,7 +136,7 @@ fn floor(bundle: &Path) -> (Duration, Duration, Duration) {
 fn libcontainer(bundle: &Path) {
     let begin = Instant::now();
     let builder = ContainerBuilder::new("floor".to_owned(), SyscallType::default()).with_root_path(bundle.join("oci"));
-    let mut container = builder.unwrap().as_init(bundle).with_systemd(false).with_detach(true).build().unwrap();
+    let (mut container, _) = builder.unwrap().as_init(bundle).with_systemd(false).with_detach(true).build().unwrap();
     let pid = container.pid().unwrap().as_raw();
     container.start().unwrap();
     println!("{}", begin.elapsed().as_secs_f64());

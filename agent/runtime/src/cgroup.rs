@@ -58,7 +58,7 @@ fn hierarchies() -> Vec<PathBuf> {
 }
 
 /// The paths at which a container sees the hierarchies of version 1, and their common directory. Each hierarchy is a
-/// separate mount that must be made read-only by itself: libcontainer 0.7 ignores the `ro` option of these mounts, so a
+/// separate mount that must be made read-only by itself: libcontainer 0.9 ignores the `ro` option of these mounts, so a
 /// container could lift its own `-m 64m`.
 pub(crate) fn read_only_paths(cgroups: Cgroups) -> Vec<PathBuf> {
     match cgroups {
@@ -78,15 +78,6 @@ pub(crate) fn limits_pids() -> bool {
         controllers.split_whitespace().any(|one| one == "pids")
     } else {
         Path::new(ROOT).join("pids/cgroup.procs").exists()
-    }
-}
-
-/// Creates the parent cgroups that containers share. On version 2, libcontainer 0.7 checks for each one and then creates it, so
-/// it fails with EEXIST if two containers start at once. Version 1 has no such race.
-pub(crate) fn create_parents(cgroup: &str, cgroups: Cgroups) {
-    if let (Cgroups::Unified, Some(parent)) = (cgroups, Path::new(cgroup.trim_start_matches('/')).parent()) {
-        // If this fails, libcontainer meets the same error and reports it. In a user namespace, it runs without a cgroup instead.
-        let _ = fs::create_dir_all(Path::new(ROOT).join(parent));
     }
 }
 

@@ -221,7 +221,6 @@ fn start(record: &Record, dir: &Dir, client: Option<Client>, terminations: Termi
     // Save our own OOM score. libcontainer overwrites it with the container's, so that the container inherits it.
     let own_oom_score = fs::read_to_string(OOM_SCORE_ADJ).map_err(os("read Shoal's own out-of-memory score"))?;
     let cgroups = Cgroups::of_host();
-    cgroup::create_parents(&record.cgroup, cgroups);
     let devices = devices::chosen(&tuning.devices)?;
     let device_filter = device_filter(record, cgroups, &ids, &devices)?;
     let host = HostSupport {

@@ -140,7 +140,7 @@ impl<'a> Layers<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
     fn image(id: &str, used_at_ms: u64, layers: &[(&str, u64)]) -> StoredImage {
         StoredImage {

@@ -46,7 +46,7 @@ impl Quality {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+    use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 
     /// Whether the path counts as lossy after each round, with this loss.
     fn rounds(quality: &mut Quality, random: &mut StdRng, permille: u32, count: usize) -> Vec<bool> {

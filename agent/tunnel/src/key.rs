@@ -1,7 +1,7 @@
 //! The private key of a host's tunnel.
 
 use boringtun::x25519::{self, StaticSecret};
-use rand::TryRngCore as _;
+use rand::TryRng as _;
 use shoal_common::tunnel::PublicKey;
 use std::{fmt, io};
 
@@ -12,7 +12,7 @@ pub struct PrivateKey(pub [u8; 32]);
 impl PrivateKey {
     pub fn generate() -> io::Result<Self> {
         let mut drawn = [0; 32];
-        rand::rngs::OsRng.try_fill_bytes(&mut drawn).map_err(io::Error::other)?;
+        rand::rngs::SysRng.try_fill_bytes(&mut drawn).map_err(io::Error::other)?;
         Ok(Self(drawn))
     }
 

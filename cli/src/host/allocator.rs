@@ -6,8 +6,6 @@ use mimalloc::MiMalloc;
 static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Returns the calling thread's free memory to the kernel. By itself, mimalloc does that only while it is busy.
-#[allow(unsafe_code, reason = "mimalloc has no safe interface for it")]
 pub(super) fn release() {
-    // SAFETY: The function has no precondition.
-    unsafe { libmimalloc_sys::mi_collect(true) }
+    mimalloc::collect(true);
 }

@@ -185,7 +185,7 @@ impl<R: BufRead> Reader<R> {
             (None, Some(size)) => (pax::decimal(size)?, records.sparse_map()?),
             (None, None) => (self.unread, vec![0, self.unread]),
         };
-        let extents: Vec<(u64, u64)> = numbers.chunks_exact(2).map(|pair| (pair[0], pair[1])).collect();
+        let extents: Vec<(u64, u64)> = numbers.as_chunks().0.iter().map(|&[offset, length]| (offset, length)).collect();
         let end =
             extents.iter().try_fold(0, |end, (offset, length)| offset.checked_add(*length).filter(|_| *offset >= end));
         if end.is_none_or(|end| end > size) || extents.iter().map(|(_, length)| length).sum::<u64>() != self.unread {

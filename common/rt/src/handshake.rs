@@ -108,12 +108,11 @@ fn first_purpose(mut hello: &[u8]) -> Option<Purpose> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use rustls::{ClientConfig, ClientConnection, RootCertStore, crypto::ring::default_provider};
+    use rustls::{ClientConfig, ClientConnection, RootCertStore};
     use tokio::{io::AsyncWriteExt as _, net::TcpListener};
 
     fn hello(protocol: &str) -> Vec<u8> {
-        let config =
-            ClientConfig::builder_with_provider(default_provider().into()).with_safe_default_protocol_versions();
+        let config = ClientConfig::builder_with_provider(crate::tls::provider()).with_safe_default_protocol_versions();
         let mut config = config.unwrap().with_root_certificates(RootCertStore::empty()).with_no_client_auth();
         config.alpn_protocols = vec![protocol.into()];
         let mut bytes = Vec::new();

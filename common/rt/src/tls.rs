@@ -58,7 +58,9 @@ fn setup(e: impl std::fmt::Display) -> SetupError {
     SetupError(e.to_string())
 }
 
-fn provider() -> Arc<CryptoProvider> {
+/// The cryptography of every TLS connection.
+#[expect(deprecated, reason = "the tunnel needs ring too, and aws-lc would be a second library of C to build")]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

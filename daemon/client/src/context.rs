@@ -44,7 +44,7 @@ pub enum Error {
     #[error("{0} does not answer as a manager: {1}; -H {0} reaches that host without this check")]
     NoManager(Endpoint, String),
     #[error("{endpoint} is a host of another cluster: its id is {found}, not {wanted}")]
-    OtherCluster { endpoint: Endpoint, found: String, wanted: String },
+    OtherCluster { endpoint: Box<Endpoint>, found: String, wanted: String },
     /// A manager has refused the key. No other endpoint is tried, because all managers would refuse it.
     #[error("{0}")]
     Refused(String),
@@ -162,7 +162,7 @@ impl Context {
         let pb::Overview { cluster: found, has_quorum, .. } =
             answer.map_err(|it| Error::answered(endpoint, &it))?.into_inner();
         if found != self.cluster {
-            return Err(Error::OtherCluster { endpoint: endpoint.clone(), found, wanted: self.cluster.clone() });
+            return Err(Error::OtherCluster { endpoint: endpoint.clone().into(), found, wanted: self.cluster.clone() });
         }
         Ok((client, has_quorum))
     }
@@ -191,7 +191,9 @@ async fn manager(
     let answer = timeout(ANSWER_TIMEOUT, asked).await.unwrap_or_else(|_| Err(Status::deadline_exceeded("timed out")));
     let found = answer.map_err(|status| Error::answered(endpoint, &status))?;
     match wanted.filter(|wanted| *wanted != found) {
-        Some(wanted) => Err(Error::OtherCluster { endpoint: endpoint.clone(), found, wanted: wanted.to_owned() }),
+        Some(wanted) => {
+            Err(Error::OtherCluster { endpoint: endpoint.clone().into(), found, wanted: wanted.to_owned() })
+        }
         None => Ok((client, found)),
     }
 }

@@ -143,7 +143,7 @@ impl From<&pb::ContainerSpec> for ServiceTuning {
             devices: all.devices,
             shm_size: c.shm_bytes,
             security_opt: all.security_opt,
-            log_config: Some(all.log_config).filter(|_| !c.log_driver.is_empty() || !c.log_options.is_empty()),
+            log_config: (!c.log_driver.is_empty() || !c.log_options.is_empty()).then_some(all.log_config),
         }
     }
 }

@@ -3,7 +3,7 @@
 //! So a stolen or discarded disk reveals nothing. After each start of the daemon, somebody has to unlock the store.
 //! This process then remembers the decrypted key, because it may open the store again.
 
-use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce, aead::Aead as _};
+use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, aead::Aead as _};
 use parking_lot::{Mutex, MutexGuard};
 use shoal_common::UnlockKey;
 use shoal_rt::durable;
@@ -90,7 +90,7 @@ pub fn keep(dir: &Path, locked_with: Option<&UnlockKey>) -> io::Result<()> {
         None => key.clone(),
         Some(with) => {
             let nonce: [u8; NONCE_BYTES] = rand::random();
-            let sealed = XChaCha20Poly1305::new((&with.0).into()).encrypt(XNonce::from_slice(&nonce), &key[..]);
+            let sealed = XChaCha20Poly1305::new((&with.0).into()).encrypt((&nonce).into(), &key[..]);
             [LOCKED, &nonce, &sealed.map_err(|_| io::Error::other("the key cannot be encrypted"))?].concat()
         }
     };
@@ -104,8 +104,8 @@ pub fn keep(dir: &Path, locked_with: Option<&UnlockKey>) -> io::Result<()> {
 }
 
 fn decrypted(bytes: &[u8], with: &UnlockKey) -> Option<Vec<u8>> {
-    let (nonce, sealed) = bytes.strip_prefix(LOCKED)?.split_at_checked(NONCE_BYTES)?;
-    XChaCha20Poly1305::new((&with.0).into()).decrypt(XNonce::from_slice(nonce), sealed).ok()
+    let (nonce, sealed) = bytes.strip_prefix(LOCKED)?.split_first_chunk::<NONCE_BYTES>()?;
+    XChaCha20Poly1305::new((&with.0).into()).decrypt(nonce.into(), sealed).ok()
 }
 
 #[cfg(test)]

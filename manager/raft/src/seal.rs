@@ -6,7 +6,7 @@ use chacha20::{
     XChaCha20,
     cipher::{KeyIvInit as _, StreamCipher as _, StreamCipherSeek as _},
 };
-use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, XNonce, aead::Aead as _};
+use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, aead::Aead as _};
 use std::{borrow::Cow, fmt, io};
 
 use crate::refusal;
@@ -45,17 +45,17 @@ impl Key {
     pub(crate) fn seal<'p>(&self, payload: &'p [u8]) -> io::Result<Cow<'p, [u8]>> {
         let Some(key) = &self.0 else { return Ok(payload.into()) };
         let nonce: Nonce = rand::random();
-        let sealed = XChaCha20Poly1305::new(key.into()).encrypt(XNonce::from_slice(&nonce), payload);
+        let sealed = XChaCha20Poly1305::new(key.into()).encrypt((&nonce).into(), payload);
         let sealed = sealed.map_err(|_| io::Error::other("an entry of the log is too long to be encrypted"))?;
         Ok([&[SEALED], &nonce[..], &sealed].concat().into())
     }
 
     /// Decrypts a payload, unless an earlier release has written it.
     pub(crate) fn open(&self, payload: &[u8]) -> io::Result<Vec<u8>> {
-        let sealed = payload.strip_prefix(&[SEALED]).and_then(|rest| rest.split_at_checked(NONCE_BYTES));
+        let sealed = payload.strip_prefix(&[SEALED]).and_then(|rest| rest.split_first_chunk::<NONCE_BYTES>());
         let Some((nonce, sealed)) = sealed else { return Ok(payload.to_vec()) };
         let key = self.0.as_ref().ok_or_else(|| damaged("is missing"))?;
-        let opened = XChaCha20Poly1305::new(key.into()).decrypt(XNonce::from_slice(nonce), sealed);
+        let opened = XChaCha20Poly1305::new(key.into()).decrypt(nonce.into(), sealed);
         opened.map_err(|_| damaged("is not the one that has encrypted the log"))
     }
 

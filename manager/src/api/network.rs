@@ -49,7 +49,7 @@ pub(super) async fn create(
         Ok((Command::CreateNetwork { spec }, warnings))
     };
     let names_a_host = spec.macvlan.is_some() || spec.bridge.as_ref().is_some_and(|bridge| !bridge.node.is_empty());
-    let first = Some(caller.read_here(manager)).filter(|_| !names_a_host);
+    let first = (!names_a_host).then_some(caller.read_here(manager));
     let (Reply::Network(id), warnings) = write_on(manager, caller, request, first, 1, make).await? else {
         return Err(reused(request));
     };
@@ -165,7 +165,7 @@ pub(super) async fn remove(
         Err(refusal) => Err(refusal),
     };
     // Usually the network is unused and this member knows it, so try without a read first.
-    let here = Some(caller.read_here(manager)).filter(|_| asked.node.is_empty());
+    let here = asked.node.is_empty().then_some(caller.read_here(manager));
     if let Some(network) = here.and_then(|state| find(&state).ok()) {
         match remove(network).await {
             Err(Refusal::Rejected(_)) => {}

@@ -2,6 +2,8 @@
 //!
 //! A backup contains the key of the CA and the join tokens, so anyone who has it can join the cluster as a manager.
 
+use data_encoding::HEXLOWER;
+use digest_io::{HashReader, IoWrapper};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use shoal_common::{LogIndex, Timestamp};
@@ -50,10 +52,10 @@ pub enum Error {
 
 /// Writes a backup of the state. Encodes it twice: the digest comes first, and the whole is never in memory.
 pub fn write(state: &State, taken: Timestamp, mut to: impl Write) -> io::Result<()> {
-    let mut sha256 = Sha256::new();
+    let mut sha256 = IoWrapper(Sha256::new());
     shoal_raft::write_state(state, &mut sha256)?;
     let cluster = state.cluster_id().to_owned();
-    let sha256 = format!("{:x}", sha256.finalize());
+    let sha256 = HEXLOWER.encode(&sha256.0.finalize());
     serde_json::to_writer(&mut to, &Head { format: FORMAT, cluster, index: state.applied, taken, sha256 })?;
     to.write_all(b"\n")?;
     shoal_raft::write_state(state, &mut to)?;
@@ -72,11 +74,11 @@ pub fn read(from: impl Read) -> Result<Backup, Error> {
         None => return Err(Error::NoBackup),
     }
     let head: Head = serde_json::from_value(head).map_err(|e| Error::Damaged(e.to_string()))?;
-    let mut rest = Hashed { from, sha256: Sha256::new() };
+    let mut rest = HashReader::<Sha256, _>::new(from);
     let decoded = shoal_raft::read_state(&mut rest);
     io::copy(&mut rest, &mut io::sink()).map_err(Error::Read)?;
     // Check the digest first, because a damaged file explains most other errors.
-    if format!("{:x}", rest.sha256.finalize()) != head.sha256 {
+    if HEXLOWER.encode(&rest.finalize()) != head.sha256 {
         return Err(Error::Damaged("its digest does not match".to_owned()));
     }
     let state = decoded.map_err(|e| Error::Damaged(e.to_string()))?;
@@ -91,23 +93,12 @@ impl Backup {
         self.state.uploads.len()
     }
 
-    /// The number of hosts, networks of the cluster, and services.
-    pub fn counts(&self) -> (usize, usize, usize) {
+    /// What a restore would bring back, as lines for users.
+    pub fn contents(&self) -> String {
         let networks = self.state.networks.values().filter(|network| network.spec.driver.node().is_none());
-        (self.state.nodes.len(), networks.count(), self.state.services.len())
-    }
-}
-
-struct Hashed<R> {
-    from: R,
-    sha256: Sha256,
-}
-
-impl<R: Read> Read for Hashed<R> {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let read = self.from.read(buffer)?;
-        self.sha256.update(&buffer[..read]);
-        Ok(read)
+        let (nodes, networks, services) = (self.state.nodes.len(), networks.count(), self.state.services.len());
+        let overlays = if self.state.is_encrypted() { "encrypted" } else { "not encrypted" };
+        format!("Nodes: {nodes}\nNetworks: {networks}\nServices: {services}\nOverlays: {overlays}")
     }
 }
 
@@ -126,7 +117,8 @@ mod tests {
         write(&state, Timestamp(7), &mut bytes).unwrap();
         let backup = read(&bytes[..]).unwrap();
         assert!(backup.state == state);
-        assert_eq!((backup.head.index, backup.head.taken, backup.counts()), (LogIndex(1), Timestamp(7), (1, 0, 0)));
+        assert_eq!((backup.head.index, backup.head.taken), (LogIndex(1), Timestamp(7)));
+        assert_eq!(backup.contents(), "Nodes: 1\nNetworks: 0\nServices: 0\nOverlays: not encrypted");
         for at in 0..bytes.len() {
             let mut changed = bytes.clone();
             changed[at] ^= 1;

@@ -55,7 +55,7 @@ async fn identify(
 
 /// The machine that has answered, unless it is a copy.
 pub(crate) fn machine(reply: &IdentifyReply) -> Option<Machine> {
-    Some(Machine { boot: reply.boot, address: reply.address.parse().ok()? }).filter(|_| !reply.is_copy)
+    (!reply.is_copy).then_some(Machine { boot: reply.boot, address: reply.address.parse().ok()? })
 }
 
 /// The manager of the host's session, if that manager has given it entries which this log does not have.

@@ -31,7 +31,7 @@ pub(crate) fn asked(state: &State) -> impl Iterator<Item = &Node> {
 /// A client for which the name has this address, and which takes any certificate.
 pub(super) fn client_at(host: &HostName, address: IpAddr) -> ClientBuilder {
     // This fails only if it has been done before.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = std::sync::Arc::unwrap_or_clone(shoal_rt::tls::provider()).install_default();
     Client::builder()
         .no_proxy()
         .connect_timeout(CONNECT_TIMEOUT)

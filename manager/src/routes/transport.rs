@@ -39,8 +39,9 @@ impl Transport {
 
     async fn send(self, request: Request<BodyWrapper<Bytes>>) -> Result<Response<Bytes>, String> {
         let (head, body) = request.into_parts();
-        let body = body.collect().await.map_err(|error| error.to_string())?.to_bytes();
-        let sent = self.client.request(head.method, head.uri.to_string()).headers(head.headers).body(body).send();
+        let Ok(body) = body.collect().await;
+        let sent =
+            self.client.request(head.method, head.uri.to_string()).headers(head.headers).body(body.to_bytes()).send();
         let mut answer = sent.await.map_err(|error| format!("cannot reach the CA: {}", chain(&error)))?;
         let (mut response, mut bytes) = (Response::new(()), Vec::new());
         (*response.status_mut(), *response.headers_mut()) = (answer.status(), answer.headers().clone());

@@ -1,5 +1,7 @@
 //! A short digest of the whole state: if it differs between managers, they have diverged.
 
+use data_encoding::HEXLOWER;
+use digest_io::IoWrapper;
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
@@ -11,10 +13,10 @@ use crate::{
 /// The SHA-256 of the state's encoding, in hexadecimal. The encoding is streamed, and not held in memory. Tables are
 /// ordered and numbers have one form, so equal states have equal bytes.
 pub fn digest(state: &State) -> String {
-    let mut hash = Sha256::new();
+    let mut hash = IoWrapper(Sha256::new());
     let state = without_wording(state);
     rmp_serde::encode::write_named(&mut hash, &state).expect("a state has no value that MessagePack lacks");
-    format!("{:x}", hash.finalize())
+    HEXLOWER.encode(&hash.0.finalize())
 }
 
 /// Leaves out the sentences that `apply` itself writes for people. Two versions of Shoal may word one reason

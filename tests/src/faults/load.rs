@@ -11,7 +11,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 use shoal_proto::pb::{self, control_client::ControlClient};
 use tokio::{runtime::Runtime, task::JoinSet};
 use tonic::{Code, Status, transport::Channel};

@@ -1,7 +1,7 @@
 //! Images do not fill a host's disk, and nothing goes that a service, a container or a user still needs.
 
 use anyhow::{Context as _, ensure};
-use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, faults::Disk, image, in_lab};
 use std::{env, fs, path::Path, time::Duration};

@@ -3,7 +3,7 @@
 //! random commands.
 
 use anyhow::{Context as _, ensure};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{fs, time::Duration};
 

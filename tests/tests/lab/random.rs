@@ -3,7 +3,7 @@
 //! removed. `SHOAL_SEED` replaces seed 1, and `SHOAL_OPERATIONS` sets the number of operations.
 
 use anyhow::{Context as _, ensure};
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{collections::BTreeSet, env, time::Duration};

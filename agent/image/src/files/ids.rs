@@ -3,6 +3,8 @@
 
 use std::{fs, io, ops::RangeInclusive};
 
+const ROOT: RangeInclusive<u32> = 0..=0;
+
 /// The range of all IDs. 4,294,967,295 is not a valid ID.
 const ALL: RangeInclusive<u32> = 0..=u32::MAX - 1;
 
@@ -40,7 +42,7 @@ impl Ids {
     }
 
     pub fn roots_alone() -> Self {
-        Self { users: vec![0..=0], groups: vec![0..=0], setgroups: false }
+        Self { users: vec![ROOT], groups: vec![ROOT], setgroups: false }
     }
 
     /// Whether all IDs exist, which means that root here is root on the host.
@@ -56,7 +58,7 @@ impl Ids {
 
     /// Whether root is the only user. Then all files belong to root.
     pub fn are_roots_alone(&self) -> bool {
-        self.users == [0..=0]
+        self.users == [ROOT]
     }
 
     pub fn have_user(&self, id: u32) -> bool {

@@ -72,7 +72,7 @@ impl Processor {
 
     /// Ranks a platform; lower is better. Returns `None` if this processor cannot run it.
     pub(crate) fn rank(&self, platform: &Platform) -> Option<usize> {
-        let architecture = Some(platform.architecture()).filter(|_| platform.os() == "linux")?;
+        let architecture = (platform.os() == "linux").then_some(platform.architecture())?;
         let variant = match (architecture, platform.variant().unwrap_or_default()) {
             ("amd64", "") => "v1",
             ("arm64", "" | "8" | "v8.0") => "v8",

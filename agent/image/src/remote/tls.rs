@@ -8,12 +8,13 @@ use rustls::{
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
         verify_server_cert_signed_by_trust_anchor, verify_server_name,
     },
-    crypto::{CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
+    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime, pem::PemObject as _},
     server::ParsedCertificate,
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use shoal_common::registry::RegistrySettings;
+use shoal_rt::tls::provider;
 use std::{fs, io, path::Path, sync::Arc};
 use x509_parser::{certificate::X509Certificate, parse_x509_certificate};
 
@@ -64,7 +65,7 @@ impl Certificates {
         self.trusted.extend(rustls_native_certs::load_native_certs().certs);
         let provider = provider();
         let verifier = Verifier::new(self.trusted, provider.signature_verification_algorithms);
-        let builder = ClientConfig::builder_with_provider(Arc::new(provider))
+        let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .expect("ring has cipher suites for TLS 1.2 and 1.3")
             .dangerous()
@@ -74,10 +75,6 @@ impl Certificates {
             None => builder.with_no_client_auth(),
         }
     }
-}
-
-fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
 }
 
 fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {

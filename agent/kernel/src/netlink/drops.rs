@@ -2,7 +2,7 @@
 //!
 //! Nothing wakes the reader. The packets wait in the socket, and a flood only fills its buffer.
 
-use rtnetlink::sys::protocols::NETLINK_NETFILTER;
+use nix::libc::NETLINK_NETFILTER;
 use shoal_plan::nft::DROPS_GROUP;
 
 use super::{

@@ -43,7 +43,7 @@ pub(crate) fn named(name: &LinkName) -> LinkMessageBuilder<LinkUnspec> {
 }
 
 pub(crate) fn set_up(index: u32, up: bool) -> Vec<u8> {
-    let link = LinkUnspec::new_with_index(index);
+    let link = LinkUnspec::new_with_ifindex(index);
     set(if up { link.up() } else { link.down() }.build())
 }
 
@@ -89,12 +89,12 @@ pub(crate) fn vlan(name: &LinkName, parent: u32, id: u16, mtu: Mtu) -> Vec<u8> {
 
 /// Moves a link into a namespace and renames it.
 pub(crate) fn move_to(index: u32, name: &LinkName, ns: BorrowedFd<'_>) -> Vec<u8> {
-    let link = LinkUnspec::new_with_index(index).setns_by_fd(ns.as_raw_fd()).name(name.as_str());
+    let link = LinkUnspec::new_with_ifindex(index).setns_by_fd(ns.as_raw_fd()).name(name.as_str());
     set(link.build())
 }
 
 pub(crate) fn bridge(name: &LinkName, mac: Option<MacAddr>, mtu: Mtu) -> Vec<u8> {
-    let link = LinkBridge::new(name.as_str()).mtu(mtu.get());
+    let link = LinkBridge::new(name.as_str()).up().mtu(mtu.get());
     let link = match mac {
         Some(mac) => link.address(mac.0.to_vec()),
         None => link,
@@ -143,7 +143,7 @@ pub(crate) fn veth(end: &VethEnd<'_>, peer: &VethEnd<'_>, peer_ns: BorrowedFd<'_
     let peer = peer.message().setns_by_fd(peer_ns.as_raw_fd()).build();
     let mut link = end.message().build();
     let kind = LinkMessageBuilder::<LinkUnspec>::new_with_info_kind(InfoKind::Veth);
-    link.attributes.extend(kind.set_info_data(InfoData::Veth(InfoVeth::Peer(peer))).build().attributes);
+    link.attributes.extend(kind.set_info_data(InfoData::Veth(vec![InfoVeth::Peer(peer)])).build().attributes);
     create(link)
 }
 
@@ -153,8 +153,8 @@ pub(crate) fn add_address(link: u32, address: IpNet) -> Vec<u8> {
     let mut message = address_message(link, address);
     message.header.flags = AddressHeaderFlags::Permanent;
     if let IpNet::V6(_) = address {
-        message.header.flags |= AddressHeaderFlags::Nodad;
-        message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Permanent));
+        message.header.flags |= AddressHeaderFlags::NoDad;
+        message.attributes.push(AddressAttribute::Flags(AddressFlags::NoDad | AddressFlags::Permanent));
     }
     encode(&RouteNetlinkMessage::NewAddress(message), NLM_F_CREATE | NLM_F_EXCL)
 }
@@ -210,7 +210,7 @@ pub(crate) fn delete_forwarding(link: u32, mac: MacAddr, vtep: IpAddr) -> Vec<u8
 /// Says that `mac` is behind this port: an entry in the bridge's table (`master static`).
 pub(crate) fn set_port(link: u32, mac: MacAddr) -> Vec<u8> {
     let mut message = forwarding_message(link, mac, NeighbourFlags::Controller);
-    message.header.state = NeighbourState::Noarp;
+    message.header.state = NeighbourState::NoArp;
     encode(&RouteNetlinkMessage::NewNeighbour(message), NLM_F_CREATE | NLM_F_REPLACE)
 }
 
@@ -236,7 +236,7 @@ pub(crate) fn add_route(to: IpNet, via: Option<IpAddr>, link: u32) -> Vec<u8> {
 
 pub(crate) fn delete_route(to: IpNet, via: Option<IpAddr>, link: u32) -> Vec<u8> {
     let mut message = route_message(to, via, link);
-    message.header.scope = RouteScope::NoWhere;
+    message.header.scope = RouteScope::Nowhere;
     encode(&RouteNetlinkMessage::DelRoute(message), 0)
 }
 

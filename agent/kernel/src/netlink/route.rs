@@ -2,13 +2,13 @@
 
 use nix::errno::Errno;
 use rtnetlink::{
-    packet_core::{NetlinkDeserializable, NetlinkHeader, NetlinkSerializable},
+    packet_core::{Emitable as _, NetlinkDeserializable, NetlinkHeader},
     packet_route::{
         AddressFamily, RouteNetlinkMessage,
         address::{AddressAttribute, AddressMessage},
-        link::{InfoKind, LinkAttribute, LinkExtentMask, LinkInfo, LinkMessage},
+        link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkExtMask, LinkInfo, LinkMessage},
         neighbour::NeighbourMessage,
-        nsid::{NsidAttribute, NsidMessage},
+        nsid::{NsIdAttribute, NsIdMessage},
         route::RouteMessage,
     },
 };
@@ -26,8 +26,8 @@ use super::{
 
 /// Encodes a request with these flags. The socket adds REQUEST and ACK.
 pub(crate) fn encode(message: &RouteNetlinkMessage, flags: u16) -> Vec<u8> {
-    let mut body = vec![0; NetlinkSerializable::buffer_len(message)];
-    message.serialize(&mut body);
+    let mut body = Vec::new();
+    message.emit(&mut body).expect("names and addresses fit an attribute");
     request(message.message_type(), flags, &body)
 }
 
@@ -82,7 +82,7 @@ impl Role {
 /// Like [`links`], but also returns the role of each link.
 pub(crate) fn links_and_roles(socket: &mut Socket) -> Result<(Vec<LinkMessage>, Vec<Role>), Refusal> {
     let mut ask = LinkMessage::default();
-    ask.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
+    ask.attributes.push(LinkAttribute::ExtMask(LinkExtMask::SkipStats));
     let mut found = Vec::new();
     socket.dump(&encode(&RouteNetlinkMessage::GetLink(ask), 0), |message| {
         let payload = lean(message.payload);
@@ -168,7 +168,7 @@ pub(crate) fn neighbours(socket: &mut Socket, family: AddressFamily) -> Result<V
 pub(crate) fn index(socket: &mut Socket, name: &str) -> Result<u32, Refusal> {
     let mut ask = LinkMessage::default();
     ask.attributes.push(LinkAttribute::IfName(name.to_owned()));
-    ask.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
+    ask.attributes.push(LinkAttribute::ExtMask(LinkExtMask::SkipStats));
     let mut index = None;
     socket.get(&encode(&RouteNetlinkMessage::GetLink(ask), 0), |message| {
         // In `struct ifinfomsg` the index is the second 32-bit word.
@@ -186,7 +186,7 @@ pub(crate) fn name_of(socket: &mut Socket, index: u32) -> Result<Option<String>,
 pub(crate) fn link(socket: &mut Socket, index: u32) -> Result<Option<LinkMessage>, Refusal> {
     let mut ask = LinkMessage::default();
     ask.header.index = index;
-    ask.attributes.push(LinkAttribute::ExtMask(vec![LinkExtentMask::SkipStats]));
+    ask.attributes.push(LinkAttribute::ExtMask(LinkExtMask::SkipStats));
     let mut found = None;
     let asked = socket.get(&encode(&RouteNetlinkMessage::GetLink(ask), 0), |message| {
         if let Some(RouteNetlinkMessage::NewLink(link)) = decode(message) {
@@ -201,9 +201,17 @@ pub(crate) fn link(socket: &mut Socket, index: u32) -> Result<Option<LinkMessage
 
 /// The kind of a virtual link.
 pub(crate) fn kind(link: &LinkMessage) -> Option<&InfoKind> {
-    let infos =
-        link.attributes.iter().find_map(|a| if let LinkAttribute::LinkInfo(infos) = a { Some(infos) } else { None });
-    infos?.iter().find_map(|info| if let LinkInfo::Kind(kind) = info { Some(kind) } else { None })
+    infos(link).find_map(|info| if let LinkInfo::Kind(kind) = info { Some(kind) } else { None })
+}
+
+/// Whether a link is a VXLAN link at this UDP port.
+pub(crate) fn is_vxlan_at(link: &LinkMessage, port: u16) -> bool {
+    infos(link).any(|it| matches!(it, LinkInfo::Data(InfoData::Vxlan(data)) if data.contains(&InfoVxlan::Port(port))))
+}
+
+fn infos(link: &LinkMessage) -> impl Iterator<Item = &LinkInfo> {
+    let all = link.attributes.iter().filter_map(|a| if let LinkAttribute::LinkInfo(it) = a { Some(it) } else { None });
+    all.flatten()
 }
 
 /// The name of a link.
@@ -228,13 +236,13 @@ pub(crate) fn is_marked(link: &LinkMessage) -> bool {
 
 /// The ID that the socket's namespace has for another namespace, if any.
 pub(crate) fn namespace_id(socket: &mut Socket, other: BorrowedFd<'_>) -> Result<Option<i32>, Refusal> {
-    let mut ask = NsidMessage::default();
+    let mut ask = NsIdMessage::default();
     let fd = u32::try_from(other.as_raw_fd()).unwrap_or(u32::MAX);
-    ask.attributes.push(NsidAttribute::Fd(fd));
+    ask.attributes.push(NsIdAttribute::Fd(fd));
     let mut id = None;
     socket.get(&encode(&RouteNetlinkMessage::GetNsId(ask), 0), |message| {
         if let Some(RouteNetlinkMessage::NewNsId(answer)) = decode(message) {
-            id = answer.attributes.iter().find_map(|a| if let NsidAttribute::Id(id) = a { Some(*id) } else { None });
+            id = answer.attributes.iter().find_map(|a| if let NsIdAttribute::Id(id) = a { Some(*id) } else { None });
         }
     })?;
     Ok(id.filter(|id| *id >= 0))

@@ -97,8 +97,8 @@ pub(crate) struct Socket {
 
 impl Socket {
     /// Opens a socket in the namespace of the calling thread.
-    pub(crate) fn open(protocol: isize) -> io::Result<Self> {
-        let mut inner = sys::Socket::new(protocol)?;
+    pub(crate) fn open(protocol: i32) -> io::Result<Self> {
+        let inner = sys::Socket::new(protocol)?;
         inner.bind_auto()?;
         inner.connect(&SocketAddr::new(0, 0))?;
         inner.set_cap_ack(true)?;
@@ -118,7 +118,7 @@ impl Socket {
 
     /// Makes the kernel validate and apply the filters in dump requests.
     pub(crate) fn check_strictly(&self) -> io::Result<()> {
-        self.inner.set_netlink_get_strict_chk(true)
+        self.inner.set_netlink_strict_chk(true)
     }
 
     /// Sends requests in order and returns the kernel's answer to each. A refused request does not stop the rest.

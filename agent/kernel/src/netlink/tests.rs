@@ -1,7 +1,7 @@
 //! Sends the requests to the real kernel, in namespaces that the tests create. `ip` and `bridge` check the results.
 
+use nix::libc::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use nix::sched::{CloneFlags, unshare};
-use rtnetlink::sys::protocols::{NETLINK_NETFILTER, NETLINK_ROUTE};
 use shoal_common::{LinkName, Mtu};
 use std::{
     os::fd::{AsFd, OwnedFd},

@@ -1,7 +1,7 @@
 //! Configures the kernel's WireGuard links, and reads their state (generic netlink, `linux/wireguard.h`).
 
 use nix::errno::Errno;
-use rtnetlink::sys::protocols::NETLINK_GENERIC;
+use nix::libc::NETLINK_GENERIC;
 use shoal_common::{LinkName, tunnel::PublicKey};
 use shoal_plan::Peer;
 use shoal_tunnel::{KEEPALIVE_SECONDS, LinkState, PrivateKey, SESSION_SECONDS};

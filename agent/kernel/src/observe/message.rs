@@ -158,7 +158,7 @@ pub(super) fn note(entry: &NeighbourMessage, link: &mut Link) {
     match (entry.header.family, to) {
         (AddressFamily::Bridge, Some(dst)) if !bridge => drop(link.fdb.insert(Fdb { mac, dst })),
         // The kernel reports `static` entries as NOARP. PERMANENT entries are the ports' own addresses.
-        (AddressFamily::Bridge, None) if bridge && entry.header.state == NeighbourState::Noarp => {
+        (AddressFamily::Bridge, None) if bridge && entry.header.state == NeighbourState::NoArp => {
             link.bridge_fdb.insert(mac);
         }
         (AddressFamily::Inet | AddressFamily::Inet6, Some(ip)) if permanent => {

@@ -221,11 +221,11 @@ async fn nft_lists_our_tables_like_its_own() {
         written(nft::Sandbox { vips: service(2, 10, 2)[1..].to_vec(), ..Default::default() }),
         sandbox(&[service(2, 100, 300), service(3, 400, 2)], true),
     ];
-    let port = |link: &str, last: u8, has_v6, alone| nft::Port {
+    let port = |link: &str, last: u8, has_v6: bool, alone| nft::Port {
         link: link.to_owned(),
         mac: MacAddr([2, 0x42, 10, 0, 9, last]),
         v4: (last != 13).then(|| v4(last.into())),
-        v6: Some(v6(last.into())).filter(|_| has_v6),
+        v6: has_v6.then_some(v6(last.into())),
         alone,
         team: (last < 13).then(|| "shop".parse().unwrap()),
         bridge: Some(MacAddr([2, 0x42, 10, 0, 9, last % 2])),

@@ -100,7 +100,7 @@ fn link(cx: &Context<'_>, id: WorkloadId, endpoint: &Endpoint, network: &Network
     let mut link = Link::new(kind, cx.mtu(network));
     // A passthru link shares its parent's MAC address, and the network may identify the host by that address. So do not
     // set one.
-    link.mac = Some(endpoint.mac).filter(|_| !has_parents);
+    link.mac = (!has_parents).then_some(endpoint.mac);
     link.addresses = network.subnets.iter().filter_map(|subnet| address(endpoint, subnet)).collect();
     link
 }

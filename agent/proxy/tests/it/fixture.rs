@@ -65,7 +65,9 @@ impl Front {
         self.proxy.set_certificates(&[(name.parse().unwrap(), pair)].into());
         let mut roots = rustls::RootCertStore::empty();
         roots.add(own.cert.der().clone()).unwrap();
-        let mut tls = rustls::ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+        let builder = rustls::ClientConfig::builder_with_provider(shoal_rt::tls::provider());
+        let mut tls =
+            builder.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
         tls.alpn_protocols = vec![b"h2".to_vec()];
         TlsConnector::from(Arc::new(tls))
     }

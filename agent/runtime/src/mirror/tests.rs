@@ -1,6 +1,6 @@
 //! The law of a mirror: after any history of changes and passes, a frozen pass leaves it equal to its volume.
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, lremovexattr, lsetxattr, mknodat};
 use sha2::{Digest as _, Sha256};
 use shoal_image::attributes::{Attributes, Xattrs, set_time};

@@ -8,7 +8,10 @@ use libcontainer::{
     syscall::syscall::create_syscall,
     workload::{Executor, ExecutorError, ExecutorValidationError},
 };
-use nix::sys::{prctl::set_no_new_privs, signal::SigSet};
+use nix::sys::{
+    prctl::{set_dumpable, set_no_new_privs},
+    signal::SigSet,
+};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::{Uid, fchown},
@@ -204,12 +207,14 @@ impl Streams {
         dir: &Path,
         builder: ContainerBuilder,
         mut payload: Payload,
-        build: impl FnOnce(ContainerBuilder) -> Result<T, LibcontainerError>,
+        build: impl FnOnce(ContainerBuilder) -> Result<(T, Option<OwnedFd>), LibcontainerError>,
     ) -> Result<(T, Ends), Failure> {
         let (fault, tell) =
             pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK).map_err(|e| os("create a pipe")(e.into()))?;
         payload.fault = Some(Arc::new(tell));
-        let build = |builder: ContainerBuilder| build(builder).map_err(|e| unrunnable(fault, e));
+        // The new process inherits this. libcontainer sets it only for one that joins an existing namespace.
+        set_dumpable(false).map_err(|e| os("hide the supervisor from the container")(e.into()))?;
+        let build = |builder| build(builder).map(|(built, _no_terminal)| built).map_err(|e| unrunnable(fault, e));
         let builder = builder.with_executor(payload);
         let terminal = |e: io::Error| os("create a terminal")(e);
         if self.tty {

@@ -54,7 +54,7 @@ async fn connect(host: &Host, id: WorkloadId, port: u16) -> Result<TcpStream, St
     let stack = assignment.netns_owner(id);
     let has_hosts_network = assignment.tasks.get(&stack).is_some_and(|task| task.container.tuning.host.network)
         || assignment.containers.get(&stack).is_some_and(|it| it.spec.networking == Networking::Host);
-    let ns = namespace(host, Some(id).filter(|_| !has_hosts_network)).map_err(|it| Status::internal(chain(&it)))?;
+    let ns = namespace(host, (!has_hosts_network).then_some(id)).map_err(|it| Status::internal(chain(&it)))?;
     let own = assignment.local_endpoints(id).iter().flat_map(|endpoint| endpoint.addresses());
     let mut first_error = None;
     for ip in Vec::from_iter([IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()].into_iter().chain(own)) {

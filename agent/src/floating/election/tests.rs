@@ -1,6 +1,6 @@
 //! Failover agents on a simulated link, with loss and partitions.
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
 
 use super::*;
 use Duty::{Hold, StandBy, TakeOver};

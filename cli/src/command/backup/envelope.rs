@@ -1,5 +1,6 @@
 //! Checks a backup without the manager's code: the first line names the digest of the rest, which is not decoded.
 
+use data_encoding::HEXLOWER;
 use serde::Deserialize;
 use sha2::{Digest as _, Sha256};
 use shoal_common::{LogIndex, Timestamp};
@@ -31,7 +32,7 @@ pub(super) fn summary(bytes: &[u8]) -> Result<String, String> {
     if head.format != 1 {
         return Err(format!("it has format {}: install a newer version of Shoal", head.format));
     }
-    if format!("{:x}", Sha256::digest(rest)) != head.sha256 {
+    if HEXLOWER.encode(&Sha256::digest(rest)) != head.sha256 {
         return Err("it is damaged: its digest does not match".to_owned());
     }
     Ok(super::heading(&head.cluster, head.taken, head.index, &head.sha256))
@@ -43,8 +44,8 @@ mod tests {
 
     #[test]
     fn a_changed_byte_is_noticed() {
-        let digest = Sha256::digest("state");
-        let head = format!(r#"{{"shoal-backup":1,"cluster":"c1","index":7,"taken":0,"sha256":"{digest:x}"}}"#);
+        let digest = HEXLOWER.encode(&Sha256::digest("state"));
+        let head = format!(r#"{{"shoal-backup":1,"cluster":"c1","index":7,"taken":0,"sha256":"{digest}"}}"#);
         assert!(head.len() < HEAD_BYTES as usize && begins_a_backup(format!("{head}\nst").as_bytes()));
         assert!(summary(format!("{head}\nstate").as_bytes()).unwrap().starts_with("Cluster: c1\n"));
         assert!(summary(format!("{head}\nslate").as_bytes()).unwrap_err().contains("damaged"));

@@ -9,7 +9,7 @@ pub(super) fn begins_a_backup(bytes: &[u8]) -> bool {
 
 pub(super) fn summary(bytes: &[u8]) -> Result<String, String> {
     let backup = read(bytes).map_err(|e| e.to_string())?;
-    let ((nodes, networks, services), head) = (backup.counts(), &backup.head);
+    let head = &backup.head;
     let heading = super::heading(&head.cluster, head.taken, head.index, &head.sha256);
-    Ok(format!("{heading}\nNodes: {nodes}\nNetworks: {networks}\nServices: {services}"))
+    Ok(format!("{heading}\n{}", backup.contents()))
 }

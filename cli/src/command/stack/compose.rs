@@ -129,7 +129,8 @@ async fn copy(daemon: &Connection, project: &Project, a: &Cp) -> Result<(), Fail
         // Docker keeps the numeric owners on the way into a container, and never on the way out.
         let (archive, follow_link) = (!is_source, a.follow_link);
         let copy = container::Cp { archive, follow_link, quiet: true, on: On::default(), source, destination };
-        run_in_container(daemon, &Container::Cp(copy)).await?;
+        // A copy that fails is an error, and has no status of its own.
+        let _ = run_in_container(daemon, &Container::Cp(copy)).await?;
     }
     Ok(())
 }

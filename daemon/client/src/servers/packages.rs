@@ -1,5 +1,7 @@
 //! Finds the Debian packages that `--package` names.
 
+use data_encoding::HEXLOWER;
+use digest_io::IoWrapper;
 use sha2::{Digest as _, Sha256};
 use std::{
     collections::BTreeSet,
@@ -22,11 +24,11 @@ pub(super) fn at(path: &Path) -> io::Result<Vec<PathBuf>> {
     for entry in fs::read_dir(path)? {
         let name = entry?.file_name().to_string_lossy().into_owned();
         let Some(version) = version_of(&name) else { continue };
-        let (file, mut digest) = (path.join(&name), Sha256::new());
+        let (file, mut digest) = (path.join(&name), IoWrapper(Sha256::new()));
         io::copy(&mut File::open(&file)?, &mut digest)?;
-        let digest = digest.finalize();
+        let digest = HEXLOWER.encode(&digest.0.finalize());
         // `sha256sum --binary` writes the star.
-        let expected = [' ', '*'].map(|mode| format!("{digest:x} {mode}{name}"));
+        let expected = [' ', '*'].map(|mode| format!("{digest} {mode}{name}"));
         if !sums.lines().any(|line| expected.iter().any(|it| it == line)) {
             return Err(io::Error::other(format!("{name} does not match {SUMS}: get both from the same release")));
         }

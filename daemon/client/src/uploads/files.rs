@@ -3,6 +3,7 @@
 //! The digest depends only on names, contents, link targets and whether a file is executable or private. So a fresh checkout
 //! deploys nothing.
 
+use digest_io::IoWrapper;
 use sha2::{Digest as _, Sha256};
 use shoal_archive::{Content, Entry, Kind, Writer};
 use shoal_common::upload::{Digest, SENT_ENTRY};
@@ -60,9 +61,9 @@ pub fn pack_files(path: &Path, points: &MountPoints, choose: Choose<'_>) -> io::
         }
     }
     write(path, &stand_ins, choose, BufWriter::new(File::create(&layer)?))?;
-    let mut sha256 = Sha256::new();
+    let mut sha256 = IoWrapper(Sha256::new());
     io::copy(&mut File::open(&layer)?, &mut sha256)?;
-    let config = format!(r#"{{"rootfs":{{"type":"layers","diff_ids":["{}"]}}}}"#, Digest(sha256.finalize().into()));
+    let config = format!(r#"{{"rootfs":{{"type":"layers","diff_ids":["{}"]}}}}"#, Digest(sha256.0.finalize().into()));
     Ok((Digest(Sha256::digest(&config).into()), LocalImage::new(config.into(), vec![layer], Arc::new(dir))?))
 }
 

@@ -446,9 +446,7 @@ impl<'a> Chooser<'a> {
         let (continues, has_untagged) = match found.history {
             Some(id) if id == present.id => (Some(id), present.has_untagged),
             Some(id) => (Some(id).filter(|id| is_by(self.slot) && !is_claimed(*id)), false),
-            None if is_by_user && found.name == volume.name => {
-                (Some(present.id).filter(|_| present.has_untagged), true)
-            }
+            None if is_by_user && found.name == volume.name => (present.has_untagged.then_some(present.id), true),
             None => (None, false),
         };
         PlannedVolume { replaces: volume.instance, continues, has_untagged, index: listed.index() }

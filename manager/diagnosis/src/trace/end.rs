@@ -64,7 +64,7 @@ impl End {
     }
 
     pub(crate) fn of_task(state: &State, task: &Task) -> Option<Self> {
-        let namespace = Some(task.id).filter(|_| !task.spec.container.tuning.host.network);
+        let namespace = (!task.spec.container.tuning.host.network).then_some(task.id);
         let endpoints = task.endpoints.clone();
         let may_filter = task.spec.sidecars.iter().any(|sidecar| sidecar.container.may_filter());
         let host = Self::of_node(state, task.node?);

@@ -234,7 +234,7 @@ impl<'a> Probe<'a> {
                         Code::HostSilent,
                         format!("the packet is lost here or later, and {host} has not reported: {why}"),
                     );
-                    (UNKNOWN, format!("{host} has not reported: {why}"), Some(fault).filter(|_| at >= passed))
+                    (UNKNOWN, format!("{host} has not reported: {why}"), (at >= passed).then_some(fault))
                 }
                 (None, None) if at < passed => (OK, "it was seen at a later hop".to_owned(), None),
                 (None, None) => (BROKEN, "nothing".to_owned(), Some(expected.lost)),

@@ -8,6 +8,7 @@
 //! - O5: each index has one entry and one state, on every member, for ever.
 //! - Raft: one leader for each term. What a member promises to others (a vote, entries) is durable before they hear it.
 
+use data_encoding::HEXLOWER;
 use openraft::EntryPayload;
 use sha2::{Digest as _, Sha256};
 use shoal_common::{Level, LogIndex, NetworkId, NodeId, ServiceId, WorkloadId, task::Slot};
@@ -128,7 +129,9 @@ pub(super) fn is_wrong() -> Option<String> {
 }
 
 pub(super) fn digest_of_run() -> String {
-    with(|oracle| format!("{:x} of {} events", oracle.trace.sum.clone().finalize(), oracle.trace.events))
+    with(|oracle| {
+        format!("{} of {} events", HEXLOWER.encode(&oracle.trace.sum.clone().finalize()), oracle.trace.events)
+    })
 }
 
 pub(super) fn events() -> Vec<String> {

@@ -7,8 +7,8 @@ use futures::{
     task::LocalSpawnExt as _,
 };
 use openraft::async_runtime::{AsyncRuntime, Instant as _};
-use openraft_rand::{SeedableRng as _, rngs::SmallRng};
 use openraft_rt_tokio::{TokioMpsc, TokioMutex, TokioOneshot};
+use rand::{SeedableRng as _, rngs::SmallRng};
 use std::{
     cell::RefCell,
     future::poll_fn,

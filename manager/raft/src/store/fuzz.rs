@@ -63,7 +63,7 @@ fn store_damage() {
     let seeds: Vec<[u8; 5]> = (0..20).map(|n| [n % 4, n / 4, 7 * n, n, 1]).collect();
     shoal_fuzz::run(&seeds, 300, |input| {
         let mut image = whole.clone();
-        for damage in input.chunks_exact(5).take(8) {
+        for damage in input.as_chunks::<5>().0.iter().take(8) {
             let (name, places) = &files[usize::from(damage[0]) % files.len()];
             let at = places[usize::from(u16::from_le_bytes([damage[2], damage[3]])) % places.len()];
             let Some(bytes) = image.get_mut(*name).filter(|bytes| at < bytes.len()) else { continue };

@@ -6,7 +6,7 @@ const GOLDEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/raft/testdata");
 
 fn with_head(state: &[u8]) -> Option<Vec<u8>> {
     let decoded = shoal_raft::read_state(&mut &*state).ok()?;
-    let (cluster, sha256) = (decoded.cluster?.settings.id.clone(), format!("{:x}", Sha256::digest(state)));
+    let (cluster, sha256) = (decoded.cluster?.settings.id.clone(), HEXLOWER.encode(&Sha256::digest(state)));
     let head = Head { format: FORMAT, cluster, index: decoded.applied, taken: Timestamp(7), sha256 };
     Some([&serde_json::to_vec(&head).unwrap(), &b"\n"[..], state].concat())
 }
@@ -19,7 +19,7 @@ fn backup() {
     seeds.extend(with_head(&seeds[0]));
     shoal_fuzz::run(&seeds, 600, |input| {
         let Ok(backup) = read(with_head(input).as_deref().unwrap_or(input)) else { return };
-        backup.counts();
+        backup.contents();
         let mut written = Vec::new();
         write(&backup.state, backup.head.taken, &mut written).unwrap();
         assert!(read(&written[..]).unwrap().state == backup.state, "the state changes when it is written again");

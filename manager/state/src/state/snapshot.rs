@@ -8,6 +8,7 @@ mod undo;
 mod unwritten;
 mod volumes;
 
+use data_encoding::HEXLOWER;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use shoal_common::{
@@ -82,7 +83,7 @@ impl Setup {
     /// What a host gets for an order. It opens no other repository than this service's.
     pub fn access_for_hosts(&self, service: &Name) -> Access {
         let password = Sha256::new().chain_update(service.as_str()).chain_update(&self.seed.0).finalize();
-        self.access.of(&RepositoryName::Service(service.clone())).for_hosts(format!("{password:x}"))
+        self.access.of(&RepositoryName::Service(service.clone())).for_hosts(HEXLOWER.encode(&password))
     }
 }
 

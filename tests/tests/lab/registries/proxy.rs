@@ -1,6 +1,6 @@
 //! A proxy in front of a registry that fails some requests, and notes what it has served.
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use shoal_tests::Lab;
 use std::{

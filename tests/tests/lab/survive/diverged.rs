@@ -30,7 +30,7 @@ fn change(log: &Path, key: &XChaCha20Poly1305, from: &str, to: &str) -> anyhow::
         let length = u32::from_le_bytes(length.try_into()?) as usize;
         let Some(record) = bytes.get_mut(at..at + HEAD_BYTES + length).filter(|_| length > 0) else { break };
         let (nonce, sealed) = record[HEAD_BYTES + 1..].split_at_mut(NONCE_BYTES);
-        let nonce = XNonce::from_slice(nonce);
+        let nonce = &XNonce::try_from(&*nonce)?;
         let mut payload = key.decrypt(nonce, &*sealed).map_err(|_| anyhow::anyhow!("the key opens the log"))?;
         if let Some(name) = payload.windows(from.len()).position(|word| word == from.as_bytes()) {
             payload[name..name + to.len()].copy_from_slice(to.as_bytes());

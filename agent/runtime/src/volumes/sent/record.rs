@@ -102,7 +102,7 @@ impl Listed {
         let path = name.below(subpath);
         if !self.first.contains(&path) {
             self.count += 1;
-            self.first.extend(Some(path).filter(|_| self.count <= Self::NAMED_MAX as u64));
+            self.first.extend((self.count <= Self::NAMED_MAX as u64).then_some(path));
         }
     }
 }

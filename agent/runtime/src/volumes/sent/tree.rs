@@ -1,6 +1,7 @@
 //! The files of a volume that containers change meanwhile. No symbolic link is followed, and no device is opened.
 
 use data_encoding::HEXLOWER;
+use digest_io::IoWrapper;
 use rustix::{
     fs::{
         AtFlags, FileType, FlockOperation, Gid, Mode, OFlags, ResolveFlags, Stat, Uid, chownat, fchmod, flock, fstat,
@@ -66,9 +67,9 @@ pub(crate) fn is_private(about: &fs::Metadata) -> bool {
 }
 
 fn sha256(mut from: impl Read) -> io::Result<String> {
-    let mut sum = Sha256::new();
+    let mut sum = IoWrapper(Sha256::new());
     io::copy(&mut from, &mut sum)?;
-    Ok(HEXLOWER.encode(&sum.finalize()))
+    Ok(HEXLOWER.encode(&sum.0.finalize()))
 }
 
 /// The directories, files and links of an upload, which nothing changes.

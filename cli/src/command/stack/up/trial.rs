@@ -1,5 +1,7 @@
 //! Asks the hosts of writable copies what a deploy would do to them. A change that cannot arrive refuses the deploy.
 
+use data_encoding::HEXLOWER;
+use digest_io::IoWrapper;
 use futures::future::try_join_all;
 use sha2::{Digest as _, Sha256};
 use shoal_client::{Client, state::ClaimExt as _, volumes};
@@ -208,11 +210,11 @@ impl Copy {
 
     /// Whether this checkout lacks the version that was sent. A file that cannot be read counts as that.
     fn differs(&self, path: &Path, sent: &pb::DroppedFile) -> bool {
-        let (path, mut sum) = (self.path.join(path), Sha256::new());
+        let (path, mut sum) = (self.path.join(path), IoWrapper(Sha256::new()));
         match fs::metadata(&path).map(|it| it.is_file()) {
             Ok(true) => {
                 let read = File::open(path).and_then(|mut it| io::copy(&mut it, &mut sum));
-                read.is_ok() && format!("{:x}", sum.finalize()) != sent.sha256
+                read.is_ok() && HEXLOWER.encode(&sum.0.finalize()) != sent.sha256
             }
             found => found.err().is_none_or(|it| it.kind() == io::ErrorKind::NotFound),
         }
@@ -305,7 +307,7 @@ mod tests {
             covered: Vec::new(),
             met: source.pack().unwrap().met,
         };
-        let sha256 = format!("{:x}", Sha256::digest("1\n"));
+        let sha256 = HEXLOWER.encode(&Sha256::digest("1\n"));
         let file = |path: &&str| pb::DroppedFile {
             path: path.trim_start_matches('+').into(),
             sha256: sha256.clone(),

@@ -1,5 +1,6 @@
 //! One login for the commands that follow each other, by ssh's own sharing of connections (`ControlMaster`).
 
+use data_encoding::HEXLOWER;
 use sha2::{Digest as _, Sha256};
 use std::{
     env,
@@ -65,7 +66,7 @@ fn name(settings: &str) -> String {
     let mut sha256 = Sha256::new();
     settings.lines().filter(|line| !line.starts_with("batchmode ")).for_each(|line| sha256.update(format!("{line}\n")));
     sha256.update(env::var_os("SSH_AUTH_SOCK").unwrap_or_default().as_encoded_bytes());
-    format!("{:x}", sha256.finalize())[..24].to_owned()
+    HEXLOWER.encode(&sha256.finalize()[..12])
 }
 
 fn private_dir(base: &Path) -> Option<PathBuf> {

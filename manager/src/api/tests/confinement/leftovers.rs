@@ -4,7 +4,7 @@
 //! The history notes each volume, image and routed name that it gives to another team. After each step, ana tries them all.
 
 use prost::Message;
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use shoal_common::{
     NodeId,
     data::{SlotName, VolumeInstanceId},

@@ -1,7 +1,7 @@
 //! Random requests for any call, built from the descriptors of the `.proto` files.
 
 use protox::prost_reflect::{DescriptorPool, DynamicMessage, FieldDescriptor, Kind, MapKey, MessageDescriptor, Value};
-use rand::{Rng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, rngs::StdRng, seq::IndexedRandom as _};
 use shoal_proto::Call;
 use shoal_state::State;
 use std::{borrow::Cow, path::Path};

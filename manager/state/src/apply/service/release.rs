@@ -42,8 +42,11 @@ impl State {
             let was_found = takes_page_over || (is_on_trial && service.found_routes().any(|it| it == route));
             let found_at = was_found.then(|| route.clone());
             let old_passes = answered.is_some_and(|answered| answered.contains(&route.address()));
-            Some(RouteCheck { old_passes, found_at, ..route.request()? })
-                .filter(|_| old_passes || route.check != Check::LikeOld)
+            (old_passes || route.check != Check::LikeOld).then_some(RouteCheck {
+                old_passes,
+                found_at,
+                ..route.request()?
+            })
         };
         StartChecks { routes: spec.routes.iter().filter_map(check).collect(), grace: spec.update.grace() }
     }

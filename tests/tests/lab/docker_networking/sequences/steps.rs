@@ -1,7 +1,7 @@
 //! Makes sequences of commands that both engines accept. They avoid the differences that `docs/networking.md` lists. The
 //! model here predicts no answer.
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use std::collections::{BTreeMap, BTreeSet};
 
 const STEPS: usize = 24;

@@ -3,7 +3,7 @@
 //!
 //! `SHOAL_HISTORIES=FIRST..END` chooses the seeds.
 
-use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
+use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::PathBuf,
@@ -231,7 +231,7 @@ impl History {
             path: from.clone(),
             upload,
             service: Some("web".to_owned()),
-            merge: Some(merge.clone()).filter(|_| !as_earlier_release),
+            merge: (!as_earlier_release).then_some(merge.clone()),
         };
         let merged = if as_earlier_release { Ok(true) } else { copied.merge(&merge, &from, &|| true) };
         let merged = merged.and_then(|_| copied.prepare(&merge.subpath, &start, (0, 0), true));
