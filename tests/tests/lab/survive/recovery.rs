@@ -134,7 +134,7 @@ fn a_lost_cluster_is_restored_from_a_backup_on_another_host() -> anyhow::Result<
         let private = lab.exec("m1", ["stat", "-c", "%a", &file])?.success()?;
         ensure!(private.trim() == "600", "{private}");
         let dry = lab.shoal("w1", ["restore", "--dry-run", &file])?.success()?;
-        ensure!(dry.contains("Services: 2") && dry.contains("Nothing was changed"), "{dry}");
+        ensure!(dry.contains("Services: 2\nOverlays: encrypted") && dry.contains("Nothing was changed"), "{dry}");
         let piped = lab.exec("m1", ["sh", "-c", "shoal backup -o - | shoal restore --dry-run -"])?.success()?;
         ensure!(piped.contains("Services: 2"), "{piped}");
         lab.shoal("w1", ["restore", &file])?.failure(4)?;
