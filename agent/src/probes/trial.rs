@@ -22,8 +22,8 @@ pub(crate) async fn run(host: Host, found: watch::Sender<LinkFacts>) {
     let report = |trial| found.send_if_modified(|it| std::mem::replace(&mut it.trial, trial) != trial);
     let (mut assignments, mut failures) = (host.assignments(), 0_u32);
     loop {
-        let hosts = hosts(&assignments.borrow_and_update());
-        let Some(hosts) = hosts else {
+        let trial = trial(&assignments.borrow_and_update());
+        let Some((port, hosts)) = trial else {
             report(None);
             failures = 0;
             if assignments.changed().await.is_err() {
@@ -31,7 +31,7 @@ pub(crate) async fn run(host: Host, found: watch::Sender<LinkFacts>) {
             }
             continue;
         };
-        let reached = reached(&host, &hosts).await;
+        let reached = reached(&host, port, &hosts).await;
         failures = if reached == Reached::All { 0 } else { failures.saturating_add(1) };
         if failures == 0 || failures >= FAILURES {
             report(Some(reached));
@@ -40,11 +40,16 @@ pub(crate) async fn run(host: Host, found: watch::Sender<LinkFacts>) {
     }
 }
 
-fn hosts(assignment: &Assignment) -> Option<BTreeSet<Vtep>> {
-    if let TunnelDuty::Trial(hosts) = &assignment.node.as_ref()?.tunnel { Some(hosts.clone()) } else { None }
+fn trial(assignment: &Assignment) -> Option<(u16, BTreeSet<Vtep>)> {
+    let node = assignment.node.as_ref()?;
+    if let TunnelDuty::Trial(hosts) = &node.tunnel { Some((node.data_path_port, hosts.clone())) } else { None }
 }
 
-async fn reached(host: &Host, others: &BTreeSet<Vtep>) -> Reached {
+async fn reached(host: &Host, port: u16, others: &BTreeSet<Vtep>) -> Reached {
+    // The trial would pass beside such a link, and the tunnel could not listen.
+    if !matches!(host.kernel().foreign_vxlan(port).await, Ok(None)) {
+        return Reached::Nobody;
+    }
     let mut answers = 0;
     if let Ok(from) = host.kernel().netns(Ns::Trial) {
         let knocks = others.iter().map(|other| knock_from(&from, (address(*other), CLOSED_PORT).into()));

@@ -247,12 +247,21 @@ impl Cluster {
         self.not_yet_in(active.as_ref())?;
         let (control_addr, origin) = self.control_addr(&init.advertise_addr, None).await?;
         let description = self.describe(control_addr, origin).await.map_err(failed)?;
+        let data_path_port = init.data_path_port.unwrap_or(self.config.data_path_port);
+        if init.encryption.by_default
+            && let Some(link) = self.host.kernel().foreign_vxlan(data_path_port).await.map_err(failed)?
+        {
+            return Err(Status::failed_precondition(format!(
+                "the VXLAN link {link:?} of this host has UDP port {data_path_port}, which the cluster's tunnels need: choose \
+                 another one with 'shoal init --data-path-port PORT'"
+            )));
+        }
         let founding = bootstrap::Founding {
             incarnation: bootstrap::new_incarnation(),
             description: description.clone(),
             address_pools: init.address_pools,
             subnet_prefix_len: init.subnet_prefix_len,
-            data_path_port: init.data_path_port.unwrap_or(self.config.data_path_port),
+            data_path_port,
             encryption: init.encryption,
             availability: init.availability,
         };

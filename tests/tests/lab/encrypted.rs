@@ -17,6 +17,7 @@ const RELOAD: &str =
     "nft 'flush ruleset; table inet filter { chain input { type filter hook input priority filter; }; }'";
 const CLOSE_PORT: &str =
     "nft 'table inet closed { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }'";
+const SHARE_PORT: &str = "ip link add other up type vxlan id 7 dstport 4789";
 /// 1500 bytes less those of VXLAN, and less those of WireGuard too.
 const PLAIN_MTU: u32 = 1450;
 const ENCRYPTED_MTU: u32 = 1390;
@@ -101,10 +102,15 @@ fn switches_both_ways(site: &Site<'_>) -> anyhow::Result<()> {
     ensure!(seen == paths, "a plain cluster shows only {seen:?}");
     drop(control);
 
-    waits_for_a_closed_port(site)?;
+    site.sh("m1", CLOSE_PORT)?;
+    waits_for_the_port(site)?;
+    site.sh("m1", &format!("{SHARE_PORT}; nft delete table inet closed"))?;
+    // The switch would come within a round of the trial, which is a second.
+    site.sh("m1", "timeout 5 shoal cluster update --encrypted || [ $? = 124 ]")?;
+    waits_for_the_port(site)?;
     site.has_mtu(&tasks, PLAIN_MTU)?;
     second.goes_on()?;
-    site.sh("m1", "nft delete table inet closed")?;
+    site.sh("m1", "ip link delete other")?;
     let said = site.sh("m1", "shoal cluster update --encrypted")?;
     ensure!(said.contains("are encrypted"), "{said}");
     site.has_mtu(&tasks, ENCRYPTED_MTU)?;
@@ -119,8 +125,7 @@ fn switches_both_ways(site: &Site<'_>) -> anyhow::Result<()> {
 }
 
 /// No connection passes m1.
-fn waits_for_a_closed_port(site: &Site<'_>) -> anyhow::Result<()> {
-    site.sh("m1", CLOSE_PORT)?;
+fn waits_for_the_port(site: &Site<'_>) -> anyhow::Result<()> {
     eventually("doctor names the closed host alone", SETTLE_TIMEOUT, || {
         // The command would wait for half a minute.
         site.sh("m1", "timeout 3 shoal cluster update --encrypted || [ $? = 124 ]")?;

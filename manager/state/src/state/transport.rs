@@ -127,7 +127,10 @@ impl State {
                     "no host can try UDP port {port} of {names}, because the others are behind NAT: open it, and run 'shoal \
                      cluster update --encrypted'"
                 ),
-                Awaited::Unreached => format!("UDP port {port} must be open between {names} and the other hosts"),
+                Awaited::Unreached => format!(
+                    "UDP port {port} must be open between {names} and the other hosts, and no VXLAN link of another program \
+                     may have it there ('ip -d link show type vxlan')"
+                ),
             }
         };
         let causes = Vec::from_iter(hosts.into_iter().map(cause));
