@@ -52,6 +52,6 @@ pub(crate) fn redirect(is_https: bool, name: &str, uri: &Uri) -> Result<Response
     let scheme = if is_https { "https" } else { "http" };
     let location = format!("{scheme}://{name}{}", uri.path_and_query().map_or("/", |it| it.as_str()));
     let mut response = text(StatusCode::PERMANENT_REDIRECT, "");
-    response.headers_mut().insert(LOCATION, location.try_into().map_err(|_| BAD_TARGET)?);
+    response.headers_mut().insert(LOCATION, location.into_bytes().try_into().map_err(|_| BAD_TARGET)?);
     Ok(response)
 }

@@ -1,4 +1,4 @@
-//! Prepares the parents of a container's cgroup, finds out-of-memory kills, and removes the cgroup, on v1 and v2.
+//! Finds the out-of-memory kills in a container's cgroup, and removes it, on v1 and v2.
 //! libcontainer creates the cgroup itself.
 
 mod devices;

@@ -16,21 +16,25 @@ const OPTIONS: &[&str] = &[
     "--log-opt=max-size=1m",
 ];
 const LOOK: &str = "cat /proc/1/comm; ulimit -n; cat /proc/sys/net/core/somaxconn; ls /dev/film; df /dev/shm | grep -c 1024; \
-                    grep -o 'NoNewPrivs.*1' /proc/self/status | grep -c .; cat /proc/self/oom_score_adj; id -G";
+                    grep -o 'NoNewPrivs.*1' /proc/self/status | grep -c .; cat /proc/self/oom_score_adj; id -G; \
+                    grep THP_enabled /proc/self/status";
 const SEEN: &str = "init\n100\n77\n/dev/film\n1\n1\n300\n0 99\n";
 
 #[test]
 fn services_have_the_options_of_run() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
+        // A container has huge pages if its host has them.
+        let own = std::fs::read_to_string("/proc/self/status")?;
+        let expected = format!("{SEEN}{}\n", own.lines().find(|it| it.starts_with("THP_enabled")).unwrap_or_default());
         let look = ["page", "sh", "-c", LOOK];
         let seen = lab.shoal("m1", [&["run", "--rm", "--group-add=99"], OPTIONS, &look].concat())?.success()?;
-        ensure!(seen == SEEN, "{seen}");
+        ensure!(seen == expected, "{seen}");
 
         let create = ["service", "create", "--name", "web", "--group=99"];
         lab.shoal("m1", [&create, OPTIONS, &["page", "idle"]].concat())?.success()?;
         let seen = lab.shoal("m1", ["exec", "web.1", "sh", "-c", LOOK])?.success()?;
-        ensure!(seen == SEEN, "{seen}");
+        ensure!(seen == expected, "{seen}");
         let update = ["--ulimit-add=nofile=50", "--group-rm=99", "--group-add=98", "--log-driver=none", "--init=false"];
         lab.shoal("m1", [&["service", "update"], &update[..], &["web"]].concat())?.success()?;
         eventually("the new task", SETTLE_TIMEOUT, || {

@@ -23,6 +23,7 @@ async fn a_redirect_keeps_the_path_and_a_wildcard_takes_no_name_of_another_site(
     front.route(&routes, Config { sites, ..Config::default() });
     let answer = front.fetch("www.shop.test", "GET //a/b?c").await;
     assert!(answer.starts_with("HTTP/1.1 308") && answer.contains("location: http://shop.test//a/b?c\r\n"), "{answer}");
+    assert!(front.fetch("www.shop.test", "GET /?q=é").await.contains("location: http://shop.test/?q=é\r\n"));
     assert!(front.fetch("x.shop.test", "GET /a").await.contains("any GET"));
     assert!(front.fetch("own.shop.test", "GET /a").await.contains("own GET"));
     for name in ["own.shop.test", "gone.shop.test", "a.b.shop.test", "shop.test"] {

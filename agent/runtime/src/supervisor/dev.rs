@@ -2,9 +2,8 @@
 
 use rustix::{fs::symlinkat, io::Errno};
 use std::{
-    fs::{self, File, Permissions},
+    fs::{self, File},
     io,
-    os::unix::fs::{MetadataExt as _, PermissionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -19,7 +18,6 @@ impl Links {
     /// Nothing of the user may be mounted yet.
     pub(super) fn take() -> io::Result<Self> {
         let (dev, mut links) = (Path::new("/dev"), Vec::new());
-        close_directories(dev, dev.metadata()?.dev())?;
         let names = ["fd", "stdin", "stdout", "stderr"].map(|name| (name, name));
         for (made, wanted) in names.into_iter().chain([("kcore", "core")]) {
             // A kernel may have no `/proc/kcore`.
@@ -37,16 +35,4 @@ impl Links {
             Err(error) => Err(error.into()),
         })
     }
-}
-
-/// libcontainer lets every user write to a directory that it creates for a device, such as `/dev/dri`.
-fn close_directories(dir: &Path, file_system: u64) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
-        if entry.file_type()?.is_dir() && entry.metadata()?.dev() == file_system {
-            fs::set_permissions(entry.path(), Permissions::from_mode(0o755))?;
-            close_directories(&entry.path(), file_system)?;
-        }
-    }
-    Ok(())
 }

@@ -197,8 +197,10 @@ fn start(dir: &Path) -> Result<Running, Failure> {
     // libcontainer creates sockets next to the state that it reads, so it gets a copy.
     let state = dir.join(&record.id);
     fs::create_dir(&state).map_err(os("create a directory"))?;
-    fs::copy(container.at("oci").join(&record.id).join("state.json"), state.join("state.json"))
-        .map_err(os("copy the container's state"))?;
+    for name in ["state.json", "youki_config.json"] {
+        let original = container.at("oci").join(&record.id).join(name);
+        fs::copy(original, state.join(name)).map_err(os("copy the container's state"))?;
+    }
 
     let is_privileged = config.privileged || record.options.privileged;
     let written = written(&container)?;

@@ -9,7 +9,7 @@ use libcontainer::{
     workload::{Executor, ExecutorError, ExecutorValidationError},
 };
 use nix::sys::{
-    prctl::{set_dumpable, set_no_new_privs},
+    prctl::{set_dumpable, set_no_new_privs, set_thp_disable},
     signal::SigSet,
 };
 use rustix::{
@@ -157,6 +157,8 @@ impl Payload {
         SigSet::all().thread_set_mask()?;
         inherited::heed_signals();
         inherited::close_descriptors();
+        // Shoal's allocator turns huge pages off, and that would outlast execve(2).
+        let _ = set_thp_disable(false);
         self.parent.map_or(Ok(()), |parent| parent.stay_behind(&self.env))?;
         SigSet::empty().thread_set_mask()?;
         let exec = |file| Command::new(file).arg0(name).args(args).env_clear().envs(&self.env).exec();
