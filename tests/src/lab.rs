@@ -329,7 +329,7 @@ pub fn target_dir() -> anyhow::Result<PathBuf> {
     Ok(of_this_build()?.parent().and_then(Path::parent).context("the directory of the build")?.to_owned())
 }
 
-/// The program belongs to another package, so cargo does not pass its path. The test is `DIR/deps/NAME-HASH`, the
+/// The program belongs to another package, so cargo does not pass its path. The test is somewhere below `DIR`, and the
 /// program is `DIR/shoal`.
 fn of_this_build() -> anyhow::Result<PathBuf> {
     let test = env::current_exe().context("find this test's own file")?;

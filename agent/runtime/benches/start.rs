@@ -37,7 +37,8 @@ fn main() {
     }
     let host = Host::new();
     let tokio = tokio::runtime::Runtime::new().unwrap();
-    let supervisor = env::current_exe().unwrap().parent().unwrap().with_file_name("shoal");
+    let supervisor =
+        env::current_exe().unwrap().ancestors().map(|dir| dir.join("shoal")).find(|it| it.is_file()).unwrap();
     let runtime =
         tokio.block_on(Runtime::open(RuntimeConfig { supervisor: supervisor.into(), ..host.config() })).unwrap();
     tokio.block_on(runtime.images().import(std::io::Cursor::new(common::busybox()), "busybox", Vec::new())).unwrap();

@@ -165,7 +165,6 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("crc32c", &["shoal-proxy", "shoal-raft"]),
     ("sled", &["shoal-agent", "shoal-raft"]),
     ("rtnetlink", &["shoal-kernel"]),
-    ("netlink-packet-route", &["shoal-kernel"]),
     ("boringtun", &["shoal-tunnel"]),
     ("libcontainer", &["shoal-runtime"]),
     ("reqwest", &["shoal-image", "shoal-manager"]),

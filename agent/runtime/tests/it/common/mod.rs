@@ -118,7 +118,7 @@ pub(crate) fn container(netns: &str, id: &str, script: &str) -> ContainerConfig 
 
 pub(crate) fn supervisor() -> PathBuf {
     let exe = std::env::current_exe().unwrap();
-    exe.parent().unwrap().parent().unwrap().join("examples/supervisor")
+    exe.ancestors().map(|dir| dir.join("examples/supervisor")).find(|it| it.is_file()).unwrap()
 }
 
 pub(crate) fn run(program: &str, args: &[&str]) {
