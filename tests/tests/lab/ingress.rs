@@ -285,7 +285,10 @@ fn no_connection_is_refused_during_an_update_or_scaling() -> anyhow::Result<()> 
         lab.import("page")?;
         lab.shoal("m1", ["network", "create", "-d", "overlay", "blue"])?.success()?;
         let create = ["service", "create", "--name", "web", "--network", "blue", "-p", "8080:80"];
-        lab.shoal("m1", [&create[..], &["--update-parallelism", "1", "page", "serve"]].concat())?.success()?;
+        // Without a health check, a task gets clients as soon as its program has started, which is before it listens.
+        let check =
+            ["--health-cmd=wget -qO- http://127.0.0.1/", "--health-start-period=1m", "--health-start-interval=200ms"];
+        lab.shoal("m1", [&create[..], &check, &["--update-parallelism", "1", "page", "serve"]].concat())?.success()?;
         for (_, ip, _) in HOSTS {
             answers(lab, "m1", &format!("http://{ip}:8080/"))?;
         }
