@@ -31,8 +31,18 @@ fn nothing_leaves_a_host_in_clear_and_a_switch_of_the_transport_breaks_no_connec
         returns_after_a_reboot_without_a_manager(&site)?;
         capture.has_no_canary()?;
         drop(capture);
-        switches_both_ways(&site)
+        switches_both_ways(&site)?;
+        founds_no_cluster_at_a_taken_port(&site)
     })
+}
+
+fn founds_no_cluster_at_a_taken_port(site: &Site<'_>) -> anyhow::Result<()> {
+    site.sh("w2", "shoal leave --force")?;
+    // The kernel frees the tunnel's port a moment later.
+    site.soon("w2", SHARE_PORT)?;
+    let said = site.lab.shoal("w2", ["init", "--advertise-addr", "172.31.0.102"])?.failure(4)?;
+    ensure!(said.contains("\"other\"") && said.contains("shoal init --data-path-port"), "{said}");
+    site.sh("w2", "shoal init --advertise-addr 172.31.0.102 --data-path-port 4790").map(drop)
 }
 
 /// The proxy of w2 decrypts the request, and passes it on to w1.
