@@ -150,8 +150,9 @@ fn hosts_notice_a_broken_path_by_themselves_and_replace_no_task() -> anyhow::Res
         ensure!(probed["Transport"] == "encrypted", "{probed}");
         finds(lab, &[])?;
 
-        // The hook `prerouting` stands for a firewall between the hosts: Shoal does not read its rules.
-        with_rule(lab, "w2", "prerouting", "udp dport 4789 drop", || {
+        // The hook `prerouting` stands for a firewall between the hosts: Shoal does not read its rules. It spares m1, which
+        // tries its way through the routing mesh only now and then, and would add a finding at a random time.
+        with_rule(lab, "w2", "prerouting", "ip saddr 172.31.0.101 udp dport 4789 drop", || {
             says(&finds(lab, &["PathBroken w1", "PathBroken w2"])?[0], "no overlay packet comes back from w2")?;
             for line in ["node ls", "network inspect app", "events --since 5m --until 0s"] {
                 let shown = shoal(lab, line)?;
@@ -161,7 +162,7 @@ fn hosts_notice_a_broken_path_by_themselves_and_replace_no_task() -> anyhow::Res
             ensure!(deploy.stderr.contains("warning: w1: no overlay packet"), "{deploy}");
             Ok(())
         })?;
-        with_rule(lab, "w2", "prerouting", "udp dport 4789 meta length gt 1400 drop", || {
+        with_rule(lab, "w2", "prerouting", "ip saddr 172.31.0.101 udp dport 4789 meta length gt 1400 drop", || {
             says(&finds(lab, &["PathNarrow w1", "PathNarrow w2"])?[0], FITS_IN_1400)
         })?;
         finds(lab, &[])?;
