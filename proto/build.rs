@@ -50,7 +50,6 @@ fn main() -> Result<(), Box<dyn Error>> {
         .collect();
     protos.sort();
     println!("cargo:rerun-if-changed=shoal/v1");
-    #[cfg_attr(not(feature = "next-level"), allow(unused_mut))]
     let mut descriptors = protox::compile(&protos, ["."])?;
     #[cfg(feature = "next-level")]
     for file in &mut descriptors.file {
@@ -86,15 +85,21 @@ fn main() -> Result<(), Box<dyn Error>> {
     std::fs::write(Path::new(&out).join("highest.rs"), format!("Known {{ {highest}}}"))?;
     std::fs::write(Path::new(&out).join("descriptors.bin"), descriptors.encode_to_vec())?;
 
+    // Many hosts get the same rows of these tables. Bytes look like a message on the wire, and can be encoded once for all.
+    let messages = descriptors.file.iter_mut().flat_map(|file| &mut file.message_type);
+    let assignments = messages.filter(|it| matches!(it.name(), "Assignment" | "AssignmentDelta"));
+    for field in assignments.flat_map(|it| &mut it.field).filter(|it| matches!(it.name(), "ingress" | "entries")) {
+        (field.r#type, field.type_name) = (Some(12), None); // bytes
+    }
+
     let as_json = r#"#[derive(serde::Serialize)] #[serde(rename_all = "PascalCase")]"#;
     SHOWN
         .iter()
         .fold(tonic_prost_build::configure(), |build, name| build.type_attribute(format!(".shoal.v1.{name}"), as_json))
         .btree_map(".")
         // Encoded once, and shared by all messages that they are in.
-        .bytes(".shoal.v1.Assignment.endpoints")
-        .bytes(".shoal.v1.AssignmentDelta.endpoints")
-        .bytes(".shoal.v1.AssignmentDelta.ingress_patches")
+        .bytes(".shoal.v1.Assignment")
+        .bytes(".shoal.v1.AssignmentDelta")
         .bytes(".shoal.v1.EndpointsPart.content")
         .compile_fds(descriptors)?;
     Ok(())

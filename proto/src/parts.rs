@@ -9,7 +9,7 @@ use crate::pb::{AssignmentsReply, EndpointsPart, assignments_reply::Kind};
 /// Endpoints that take more bytes than this travel in parts of this size.
 const PART_BYTES: usize = 16 << 10;
 /// The piece size for the rest of a message, after its endpoints are taken out. Splitting the rest needs a copy.
-const PIECE_BYTES: usize = 256 << 10;
+const PIECE_BYTES: usize = 32 << 10;
 
 fn endpoints(message: &mut AssignmentsReply) -> Option<&mut Vec<Bytes>> {
     match message.kind.as_mut()? {

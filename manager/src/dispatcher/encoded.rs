@@ -46,7 +46,7 @@ impl Encoded {
             let served = |id: &WorkloadId| old.get(id).is_some_and(|row| row.serving);
             let ended = rows.upsert.iter().filter(|(_, row)| !row.serving).map(|(id, _)| id);
             let departs = ended.chain(&rows.remove).any(served);
-            Rows { bytes: network_endpoints(network, rows), departs }
+            Rows { bytes: network_endpoints(network, old, rows), departs }
         };
         // The first stream encodes the change. The other streams wait, which takes no longer than encoding it themselves.
         self.change(network, old, new).get_or_init(encode).clone()

@@ -7,6 +7,7 @@ use shoal_proto::{convert::digest, pb};
 use shoal_state::{State, View, view};
 use std::{
     collections::{BTreeSet, VecDeque},
+    mem::take,
     sync::Arc,
 };
 use tokio::{
@@ -16,7 +17,7 @@ use tokio::{
 
 use super::{
     encoded::{Encoded, Rows},
-    ingress::{IngressChanges, loses_backends},
+    ingress::{IngressChanges, WholeIngress, loses_backends},
     pace::{MAX_PAUSE, Pace},
     streams::Streams,
 };
@@ -45,6 +46,7 @@ pub(super) struct Feed {
     kept: Mutex<VecDeque<Arc<State>>>,
     encoded: Encoded,
     ingress: IngressChanges,
+    whole_ingress: WholeIngress,
     /// Limits how many streams compute a message at once, to one less than there are cores. Raft, heartbeats and
     /// handshakes must not wait for a thousand streams.
     turns: Semaphore,
@@ -62,6 +64,7 @@ impl Feed {
             awaited: watch::Sender::new(LogIndex(0)),
             encoded: Encoded::default(),
             ingress: IngressChanges::default(),
+            whole_ingress: WholeIngress::default(),
             turns: Semaphore::new(cores.saturating_sub(1).max(1)),
             pace: Pace::new(cores),
         }
@@ -152,7 +155,10 @@ impl Feed {
     pub(super) fn whole(&self, view: &View) -> pb::Assignment {
         let none = Endpoints::default();
         let endpoints = view.endpoints().iter().map(|(network, rows)| self.encoded.between(*network, &none, rows));
-        pb::Assignment { generation: view.generation().0, endpoints: some(endpoints), ..view.rest().clone().into() }
+        let mut rest = view.rest().clone();
+        let ingress = take(&mut rest.ingress).into_iter().map(|row| self.whole_ingress.row(row)).collect();
+        let entries = self.whole_ingress.nodes(&take(&mut rest.ingress_nodes));
+        pb::Assignment { generation: view.generation().0, endpoints: some(endpoints), ingress, entries, ..rest.into() }
     }
 
     pub(super) fn change(&self, before: &View, now: &View) -> Change {
@@ -172,11 +178,14 @@ impl Feed {
             changed.patch.map(|patch| ingress_patches.push(patch)).is_none()
         });
         let keeps_node = rest.node.take_if(|node| had.node.as_ref() == Some(node)).is_some();
-        Change {
-            delta: pb::AssignmentDelta { endpoints, ingress_patches, keeps_node, ..rest.into() },
-            is_news,
-            departs,
-        }
+        let ingress = take(&mut rest.ingress.upsert).into_iter().map(|row| self.whole_ingress.row(row)).collect();
+        let first_nodes = had.ingress_nodes.is_empty().then(|| {
+            rest.ingress_nodes.upsert.clear();
+            self.whole_ingress.nodes(&now.rest().ingress_nodes)
+        });
+        let mut delta = pb::AssignmentDelta { endpoints, ingress, ingress_patches, keeps_node, ..rest.into() };
+        delta.entries = first_nodes.unwrap_or(delta.entries);
+        Change { delta, is_news, departs }
     }
 }
 

@@ -4,17 +4,17 @@ use parking_lot::Mutex;
 use prost::bytes::Bytes;
 use shoal_common::{
     ServiceId,
-    assignment::{IngressAssignment, IngressPatch},
+    assignment::{IngressAssignment, IngressNodes, IngressPatch},
 };
-use shoal_proto::convert::ingress_patch;
+use shoal_proto::convert::{ingress_entry, ingress_node_entry, ingress_patch};
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     sync::{Arc, Weak},
 };
 
 /// How many changes are kept for streams that have not sent them yet, and the limit of their total size.
 const KEPT: usize = 256;
-const KEPT_BYTES: usize = 4 << 20;
+const KEPT_BYTES: usize = 32 << 20;
 
 #[derive(Debug, Clone)]
 pub(super) struct Changed {
@@ -48,6 +48,43 @@ impl IngressChanges {
             kept.pop_front();
         }
         changed
+    }
+}
+
+/// The newest encoding of what a host gets whole: as it connects, or with its first task that has a port.
+#[derive(Debug, Default)]
+pub(super) struct WholeIngress {
+    rows: Mutex<BTreeMap<ServiceId, (Weak<IngressAssignment>, Bytes)>>,
+    nodes: Mutex<(IngressNodes, Vec<Bytes>)>,
+}
+
+impl WholeIngress {
+    /// A row with fewer hosts is encoded for each message.
+    const MANY_HOSTS: usize = 16;
+
+    pub(super) fn row(&self, (service, row): (ServiceId, Arc<IngressAssignment>)) -> Bytes {
+        if row.hosts.len() < Self::MANY_HOSTS {
+            return ingress_entry((service, row));
+        }
+        let (address, mut rows) = (Arc::downgrade(&row), self.rows.lock());
+        if let Some((_, bytes)) = rows.get(&service).filter(|(kept, _)| kept.ptr_eq(&address)) {
+            return bytes.clone();
+        }
+        rows.retain(|_, (kept, _)| kept.strong_count() > 0);
+        let bytes = ingress_entry((service, row));
+        rows.insert(service, (address, bytes.clone()));
+        bytes
+    }
+
+    pub(super) fn nodes(&self, nodes: &IngressNodes) -> Vec<Bytes> {
+        if nodes.is_empty() {
+            return Vec::new();
+        }
+        let mut kept = self.nodes.lock();
+        if !kept.0.ptr_eq(nodes) {
+            *kept = (nodes.clone(), nodes.iter().map(|(node, peer)| ingress_node_entry((*node, *peer))).collect());
+        }
+        kept.1.clone()
     }
 }
 

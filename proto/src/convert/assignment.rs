@@ -6,8 +6,8 @@ use prost::Message as _;
 use shoal_common::{
     Generation, Invalid, LogIndex, Mtu, NetworkId, NodeId, ServiceId, Timestamp, WorkloadId,
     assignment::{
-        Assignment, AssignmentDelta, ContainerAssignment, LinkAssignment, MapDelta, NetworkAssignment, NetworkKind,
-        NodeAssignment, ServiceAssignment,
+        Assignment, AssignmentDelta, ContainerAssignment, Endpoints, LinkAssignment, MapDelta, NetworkAssignment,
+        NetworkKind, NodeAssignment, ServiceAssignment,
     },
     floating::Duty,
     policy::PolicyMode,
@@ -30,10 +30,10 @@ use super::{
         millis, parsed, port, read, read_unless_empty, required, subnet, text,
     },
     guest::{guest, guest_entry},
-    ingress::{ingress, ingress_entry},
+    ingress::{ingress, ingress_entry, ingress_node, ingress_node_entry},
     network::{bridge_options, mtu},
     preparation::{paths, paths_entry, preparation, preparation_entry},
-    reach::{allowed, duties, mesh_config, mesh_peer, mesh_peer_entry, texts, with_duty},
+    reach::{allowed, duties, mesh_config, texts, with_duty},
     run::{exposed, published, recorded},
     tasks::{task_entries, tasks},
     tunnel::{duty, duty_message, tunnel, tunnel_entry},
@@ -322,7 +322,7 @@ impl TryFrom<pb::Assignment> for Assignment {
             generation: Generation(a.generation),
             node: node(a.node)?,
             networks: map("networks", a.networks, network)?,
-            endpoints: endpoints(a.endpoints)?
+            endpoints: endpoints(&BTreeMap::new(), a.endpoints)?
                 .into_iter()
                 .filter(|(_, rows)| !rows.upsert.is_empty())
                 .map(|(network, rows)| (network, rows.upsert.into()))
@@ -335,7 +335,7 @@ impl TryFrom<pb::Assignment> for Assignment {
             paths: map("paths", a.paths, paths)?.into_iter().collect(),
             ingress: map("ingress", a.ingress, ingress)?,
             tunnels: map("tunnels", a.tunnels, tunnel)?.into_iter().collect(),
-            ingress_nodes: map("entries", a.entries, mesh_peer)?.into_iter().collect(),
+            ingress_nodes: map("entries", a.entries, ingress_node)?.into_iter().collect(),
         })
     }
 }
@@ -351,7 +351,7 @@ impl From<Assignment> for pb::Assignment {
                 .into_iter()
                 .map(|(network, rows)| {
                     let upsert = rows.into_iter().collect();
-                    network_endpoints(network, MapDelta { upsert, remove: Vec::new() })
+                    network_endpoints(network, &Endpoints::new(), MapDelta { upsert, remove: Vec::new() })
                 })
                 .collect(),
             services: a.services.into_iter().map(service_entry).collect(),
@@ -362,7 +362,7 @@ impl From<Assignment> for pb::Assignment {
             paths: a.paths.into_iter().map(paths_entry).collect(),
             ingress: a.ingress.into_iter().map(ingress_entry).collect(),
             tunnels: a.tunnels.into_iter().map(tunnel_entry).collect(),
-            entries: a.ingress_nodes.into_iter().map(mesh_peer_entry).collect(),
+            entries: a.ingress_nodes.into_iter().map(ingress_node_entry).collect(),
         }
     }
 }
@@ -379,7 +379,7 @@ impl TryFrom<pb::AssignmentDelta> for AssignmentDelta {
                 upsert: map("networks", d.networks, network)?,
                 remove: gone("networks_gone", d.networks_gone, |n| id("id", n, NetworkId))?,
             },
-            endpoints: endpoints(d.endpoints)?,
+            endpoints: endpoints(&BTreeMap::new(), d.endpoints)?,
             services: MapDelta {
                 upsert: map("services", d.services, service)?,
                 remove: gone("services_gone", d.services_gone, service_key)?,
@@ -409,7 +409,7 @@ impl TryFrom<pb::AssignmentDelta> for AssignmentDelta {
                 remove: gone("ingress_gone", d.ingress_gone, |s| id("id", s, ServiceId))?,
             },
             ingress_nodes: MapDelta {
-                upsert: map("entries", d.entries, mesh_peer)?,
+                upsert: map("entries", d.entries, ingress_node)?,
                 remove: gone("entries_gone", d.entries_gone, |n| id("id", n, NodeId))?,
             },
             tunnels: MapDelta {
@@ -430,7 +430,11 @@ impl From<AssignmentDelta> for pb::AssignmentDelta {
             node: d.node.map(Into::into),
             networks: d.networks.upsert.into_iter().map(network_entry).collect(),
             networks_gone: d.networks.remove.into_iter().map(|n| n.0).collect(),
-            endpoints: d.endpoints.into_iter().map(|(network, rows)| network_endpoints(network, rows)).collect(),
+            endpoints: d
+                .endpoints
+                .into_iter()
+                .map(|(network, rows)| network_endpoints(network, &Endpoints::new(), rows))
+                .collect(),
             services: d.services.upsert.into_iter().map(service_entry).collect(),
             services_gone: d
                 .services
@@ -452,7 +456,7 @@ impl From<AssignmentDelta> for pb::AssignmentDelta {
             ingress_gone: d.ingress.remove.into_iter().map(|s| s.0).collect(),
             tunnels: d.tunnels.upsert.into_iter().map(tunnel_entry).collect(),
             tunnels_gone: d.tunnels.remove.into_iter().map(|n| n.0).collect(),
-            entries: d.ingress_nodes.upsert.into_iter().map(mesh_peer_entry).collect(),
+            entries: d.ingress_nodes.upsert.into_iter().map(ingress_node_entry).collect(),
             entries_gone: d.ingress_nodes.remove.into_iter().map(|n| n.0).collect(),
         }
     }

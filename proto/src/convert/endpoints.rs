@@ -5,12 +5,13 @@ use crate::pb;
 use prost::{Message as _, bytes::Bytes};
 use shoal_common::{
     Invalid, MacAddr, NetworkId, NodeId, ServiceId, Vtep, WorkloadId,
-    assignment::{EndpointAssignment, MapDelta},
+    assignment::{EndpointAssignment, Endpoints, MapDelta},
     owner::Owner,
     task::Endpoint,
+    tunnel::TunnelPeer,
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet, HashMap},
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
@@ -20,23 +21,45 @@ use super::field::{Inside, gone, id, map, not_empty, parsed, required};
 type Rows = MapDelta<WorkloadId, Arc<EndpointAssignment>>;
 
 /// The endpoints of one network, or what has changed in them, as [`pb::Assignment`] and [`pb::AssignmentDelta`] hold them.
-pub fn network_endpoints(network: NetworkId, rows: Rows) -> Bytes {
+/// A key takes half as many bytes as a row, so it is left out if the host knows it from the rows that it has `held`, or from
+/// an earlier row.
+pub fn network_endpoints(network: NetworkId, held: &Endpoints, rows: Rows) -> Bytes {
+    let mut known = tunnels(held, rows.upsert.values().filter(|row| row.tunnel.is_some()).map(|row| row.node));
+    let entry = |(task, row): (WorkloadId, Arc<EndpointAssignment>)| {
+        let has_known_tunnel = row.tunnel.is_some_and(|tunnel| known.insert(row.node, tunnel) == Some(tunnel));
+        let entry = endpoint_entry((task, row));
+        pb::EndpointAssignment { tunnel: entry.tunnel.filter(|_| !has_known_tunnel), has_known_tunnel, ..entry }
+    };
     let rows = pb::NetworkEndpoints {
         network: network.0,
-        endpoints: rows.upsert.into_iter().map(endpoint_entry).collect(),
+        endpoints: rows.upsert.into_iter().map(entry).collect(),
         gone: rows.remove.into_iter().map(|task| task.0).collect(),
     };
     rows.encode_to_vec().into()
 }
 
-pub(super) fn endpoints(networks: Vec<Bytes>) -> Result<BTreeMap<NetworkId, Rows>, Invalid> {
+/// The tunnels that the rows of a network give for these nodes.
+fn tunnels(held: &Endpoints, nodes: impl Iterator<Item = NodeId>) -> HashMap<NodeId, TunnelPeer> {
+    let nodes = BTreeSet::from_iter(nodes);
+    if nodes.is_empty() {
+        return HashMap::new();
+    }
+    held.values().filter(|row| nodes.contains(&row.node)).filter_map(|row| Some((row.node, row.tunnel?))).collect()
+}
+
+pub(super) fn endpoints(
+    held: &BTreeMap<NetworkId, Endpoints>,
+    networks: Vec<Bytes>,
+) -> Result<BTreeMap<NetworkId, Rows>, Invalid> {
     let mut all = BTreeMap::new();
     for (i, on_wire) in networks.into_iter().enumerate() {
         let field = format!("endpoints[{i}]");
         let rows = pb::NetworkEndpoints::decode(on_wire)
             .map_err(|error| Invalid::new(&field, error, "the endpoints of a network"))?;
         let network = id("network", rows.network, NetworkId).inside(&field)?;
-        let upsert = map("endpoints", rows.endpoints, |e| endpoint(network, e)).inside(&field)?;
+        let named = rows.endpoints.iter().filter(|e| e.has_known_tunnel).map(|e| NodeId(e.node));
+        let mut known = held.get(&network).map(|held| tunnels(held, named)).unwrap_or_default();
+        let upsert = map("endpoints", rows.endpoints, |e| endpoint(network, e, &mut known)).inside(&field)?;
         let remove = gone("gone", rows.gone, |task| id("id", task, WorkloadId)).inside(&field)?;
         if all.insert(network, Rows { upsert, remove }).is_some() {
             return Err(Invalid::because(field, network, "this network is given twice"));
@@ -45,7 +68,17 @@ pub(super) fn endpoints(networks: Vec<Bytes>) -> Result<BTreeMap<NetworkId, Rows
     Ok(all)
 }
 
-fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(WorkloadId, Arc<EndpointAssignment>), Invalid> {
+fn endpoint(
+    network: NetworkId,
+    e: pb::EndpointAssignment,
+    known: &mut HashMap<NodeId, TunnelPeer>,
+) -> Result<(WorkloadId, Arc<EndpointAssignment>), Invalid> {
+    let node = id("node", e.node, NodeId)?;
+    let tunnel = match e.has_known_tunnel {
+        true => Some(required("tunnel", known.get(&node).copied())?),
+        false => e.tunnel.map(TryInto::try_into).transpose()?,
+    };
+    known.extend(tunnel.map(|tunnel| (node, tunnel)));
     let v4 = ip::<4, Ipv4Addr>("v4", &e.v4)?;
     let v6 = ip::<16, Ipv6Addr>("v6", &e.v6)?;
     let mac = match <[u8; 6]>::try_from(&*e.mac) {
@@ -62,9 +95,9 @@ fn endpoint(network: NetworkId, e: pb::EndpointAssignment) -> Result<(WorkloadId
             v4,
             v6,
         },
-        node: id("node", e.node, NodeId)?,
+        node,
         vtep: vtep(&e.vtep)?,
-        tunnel: e.tunnel.map(TryInto::try_into).transpose()?,
+        tunnel,
         service: (e.service != 0).then_some(ServiceId(e.service)),
         task_name: not_empty("task_name", e.task_name, "a task's name such as web.1")?,
         aliases: e.aliases,
@@ -104,6 +137,7 @@ fn endpoint_entry((task, e): (WorkloadId, Arc<EndpointAssignment>)) -> pb::Endpo
         node: node.0,
         vtep: vtep_bytes(vtep),
         tunnel: tunnel.map(Into::into),
+        has_known_tunnel: false,
         service: service.map_or(0, |s| s.0),
         task_name,
         aliases,
@@ -228,14 +262,15 @@ mod tests {
             let (task, assigned) = (WorkloadId(5), Arc::new(assigned));
             let on_wire = endpoint_entry((task, Arc::clone(&assigned)));
             assert_eq!(on_wire.mac.is_empty(), mac != chosen);
-            assert_eq!(endpoint(NetworkId(1), on_wire), Ok((task, assigned)));
+            assert_eq!(endpoint(NetworkId(1), on_wire, &mut HashMap::new()), Ok((task, assigned)));
         }
     }
 
     #[test]
     fn an_endpoint_that_makes_no_sense_is_refused() {
         let right = endpoint_entry((WorkloadId(5), row(1, [10, 0, 1, 2])));
-        let refused = |wrong: pb::EndpointAssignment| endpoint(NetworkId(1), wrong).unwrap_err().field;
+        let refused =
+            |wrong: pb::EndpointAssignment| endpoint(NetworkId(1), wrong, &mut HashMap::new()).unwrap_err().field;
         assert_eq!(refused(pb::EndpointAssignment { v4: vec![10], ..right.clone() }), "v4");
         assert_eq!(refused(pb::EndpointAssignment { v4: vec![], ..right.clone() }), "mac");
         assert_eq!(refused(pb::EndpointAssignment { mac: vec![2], ..right.clone() }), "mac");
@@ -244,10 +279,50 @@ mod tests {
     }
 
     #[test]
+    fn a_host_gets_each_key_of_a_network_once_and_again_when_it_changes() {
+        let on = |node, key: Option<u8>, serving| {
+            let tunnel = key.map(|key| TunnelPeer { key: PublicKey([key; 32]), is_behind_nat: false });
+            Arc::new(EndpointAssignment {
+                node: NodeId(node),
+                tunnel,
+                serving,
+                ..Arc::unwrap_or_clone(row(1, [10, 0, 1, 2]))
+            })
+        };
+        let mut held = Endpoints::new();
+        for (rows, keys) in [
+            (vec![on(1, Some(7), false), on(2, Some(8), false), on(1, Some(7), false)], 2),
+            (vec![on(1, Some(7), true), on(2, Some(8), true), on(1, Some(7), false), on(2, Some(8), false)], 0),
+            (vec![on(1, Some(9), true), on(2, Some(8), true), on(1, Some(9), true), on(3, Some(7), true)], 2),
+            (vec![on(1, None, true), on(2, None, true)], 0),
+            (vec![on(1, Some(9), true), on(2, Some(8), true)], 2),
+        ] {
+            let new = Endpoints::from_iter((1..).map(WorkloadId).zip(rows));
+            let sent = Rows::between_shared(&held, &new);
+            let bytes = network_endpoints(NetworkId(1), &held, sent.clone());
+            let on_wire = pb::NetworkEndpoints::decode(bytes.clone()).unwrap().endpoints;
+            assert_eq!(on_wire.iter().filter(|row| row.tunnel.is_some()).count(), keys, "{new:?}");
+            assert_eq!(endpoints(&[(NetworkId(1), held)].into(), vec![bytes]).unwrap()[&NetworkId(1)], sent);
+            held = new;
+        }
+        // A host that lacks the key must not take the row for one of a plain cluster.
+        let bytes = network_endpoints(
+            NetworkId(1),
+            &held,
+            Rows { upsert: [(WorkloadId(9), on(1, Some(9), true))].into(), remove: vec![] },
+        );
+        assert!(endpoints(&BTreeMap::new(), vec![bytes]).is_err());
+    }
+
+    #[test]
     fn duplicate_rows_are_refused() {
         let row = row(1, [10, 0, 1, 2]);
-        let one = network_endpoints(NetworkId(1), MapDelta { upsert: [(WorkloadId(5), row)].into(), remove: vec![] });
-        assert!(endpoints(vec![one.clone()]).is_ok());
-        assert_eq!(endpoints(vec![one.clone(), one]).unwrap_err().field, "endpoints[1]");
+        let one = network_endpoints(
+            NetworkId(1),
+            &Endpoints::new(),
+            MapDelta { upsert: [(WorkloadId(5), row)].into(), remove: vec![] },
+        );
+        assert!(endpoints(&BTreeMap::new(), vec![one.clone()]).is_ok());
+        assert_eq!(endpoints(&BTreeMap::new(), vec![one.clone(), one]).unwrap_err().field, "endpoints[1]");
     }
 }

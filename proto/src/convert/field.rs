@@ -167,6 +167,11 @@ pub(super) fn map<M, K: Ord + Debug, V>(
     Ok(out)
 }
 
+/// Reads a message that travels as bytes.
+pub(super) fn decoded<M: prost::Message + Default>(bytes: prost::bytes::Bytes) -> Result<M, Invalid> {
+    M::decode(bytes).map_err(|error| Invalid::new("row", error, "an encoded message"))
+}
+
 /// Reads the keys of removed entries.
 pub(super) fn gone<M, K>(field: &str, keys: Vec<M>, read: impl Fn(M) -> Result<K, Invalid>) -> Result<Vec<K>, Invalid> {
     keys.into_iter().enumerate().map(|(i, k)| read(k).inside(format!("{field}[{i}]"))).collect()

@@ -1,15 +1,16 @@
 //! The rows of an assignment for services with published ports or routes.
 
 use crate::pb;
+use prost::{Message as _, bytes::Bytes};
 use shoal_common::{
     Invalid, LogIndex, NodeId, ServiceId,
     assignment::{FormerIngress, IngressAssignment, IngressHost},
-    mesh::MeshBackend,
+    mesh::{MeshBackend, MeshPeer},
 };
 use std::sync::Arc;
 
 use super::{
-    field::{AN_IPV4_ADDRESS, AN_IPV6_ADDRESS, Inside, id, map, read_unless_empty, text},
+    field::{AN_IPV4_ADDRESS, AN_IPV6_ADDRESS, Inside, decoded, id, map, read_unless_empty, text},
     reach::{addresses, mesh_peer, mesh_peer_entry, texts},
     route::{route_entries, routes},
 };
@@ -40,7 +41,8 @@ pub(super) fn ingress_host_entry((node, h): (NodeId, IngressHost)) -> pb::Ingres
     }
 }
 
-pub(super) fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<IngressAssignment>), Invalid> {
+pub(super) fn ingress(bytes: Bytes) -> Result<(ServiceId, Arc<IngressAssignment>), Invalid> {
+    let a: pb::IngressAssignment = decoded(bytes)?;
     let ports = a.ports.into_iter().enumerate();
     let value = IngressAssignment {
         ports: ports.map(|(i, p)| p.try_into().inside(format!("ports[{i}]"))).collect::<Result<_, _>>()?,
@@ -57,7 +59,8 @@ pub(super) fn ingress(a: pb::IngressAssignment) -> Result<(ServiceId, Arc<Ingres
     Ok((id("service", a.service, ServiceId)?, Arc::new(value)))
 }
 
-pub(super) fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb::IngressAssignment {
+/// One element of `ingress`.
+pub fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> Bytes {
     let a = Arc::unwrap_or_clone(a);
     let former = |(version, former): (LogIndex, FormerIngress)| pb::FormerIngress {
         spec_version: version.0,
@@ -65,7 +68,7 @@ pub(super) fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb
         tasks: former.tasks.into_iter().map(|(node, tasks)| (node.0, tasks)).collect(),
     };
     let (name, routes) = route_entries(a.routes);
-    pb::IngressAssignment {
+    let message = pb::IngressAssignment {
         service: key.0,
         name,
         routes,
@@ -74,5 +77,15 @@ pub(super) fn ingress_entry((key, a): (ServiceId, Arc<IngressAssignment>)) -> pb
         hosts: a.hosts.into_iter().map(ingress_host_entry).collect(),
         own: texts(a.own),
         encrypted: a.encrypted,
-    }
+    };
+    message.encode_to_vec().into()
+}
+
+pub(super) fn ingress_node(bytes: Bytes) -> Result<(NodeId, MeshPeer), Invalid> {
+    mesh_peer(decoded(bytes)?)
+}
+
+/// One element of `entries`.
+pub fn ingress_node_entry(row: (NodeId, MeshPeer)) -> Bytes {
+    mesh_peer_entry(row).encode_to_vec().into()
 }

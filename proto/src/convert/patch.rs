@@ -8,6 +8,7 @@ use shoal_common::{
 use std::sync::Arc;
 
 use super::{
+    endpoints::endpoints,
     field::{id, map},
     ingress::{ingress_host, ingress_host_entry},
     reach::{addresses, texts},
@@ -55,7 +56,8 @@ fn decoded(bytes: Bytes) -> Result<(ServiceId, IngressPatch), Invalid> {
 /// Reads a delta for a host that has `held`. The result has whole rows.
 pub fn delta_after(held: &Assignment, mut message: pb::AssignmentDelta) -> Result<AssignmentDelta, Invalid> {
     let (patches, keeps_node) = (std::mem::take(&mut message.ingress_patches), message.keeps_node);
-    let mut delta = AssignmentDelta::try_from(message)?;
+    let endpoints = endpoints(&held.endpoints, std::mem::take(&mut message.endpoints))?;
+    let mut delta = AssignmentDelta { endpoints, ..message.try_into()? };
     if keeps_node {
         delta.node.clone_from(&held.node);
     }

@@ -81,7 +81,9 @@ impl Held {
             Kind::Complete(mut whole) => {
                 let mut endpoints = Networks::new();
                 changes.apply(&mut endpoints, std::mem::take(&mut whole.endpoints))?;
-                let whole = Assignment::try_from(whole)?;
+                let ingress = changes.whole_ingress.rows(std::mem::take(&mut whole.ingress))?;
+                let ingress_nodes = changes.whole_ingress.nodes(std::mem::take(&mut whole.entries))?;
+                let whole = Assignment { ingress, ingress_nodes, ..whole.try_into()? };
                 if std::mem::take(&mut self.is_audited) {
                     let held = Assignment { generation: whole.generation, ..self.assignment.clone() };
                     let adds_up = held == whole && self.endpoints == endpoints;
@@ -95,8 +97,15 @@ impl Held {
             Kind::Incremental(mut delta) => {
                 let endpoints = std::mem::take(&mut delta.endpoints);
                 let patched = changes.ingress.apply(&self.assignment, std::mem::take(&mut delta.ingress_patches))?;
+                let rows = changes.whole_ingress.rows(std::mem::take(&mut delta.ingress))?;
+                if self.assignment.ingress_nodes.is_empty() {
+                    self.assignment.ingress_nodes = changes.whole_ingress.nodes(std::mem::take(&mut delta.entries))?;
+                } else if delta.entries_gone.len() == self.assignment.ingress_nodes.len() {
+                    delta.entries_gone.clear();
+                    self.assignment.ingress_nodes.clear();
+                }
                 let mut delta = delta_after(&self.assignment, delta)?;
-                delta.ingress.upsert.extend(patched);
+                delta.ingress.upsert.extend(rows.into_iter().chain(patched));
                 self.assignment.fold(delta)?;
                 changes.apply(&mut self.endpoints, endpoints)?;
             }

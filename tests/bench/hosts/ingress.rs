@@ -10,7 +10,7 @@ use std::{
 use prost::bytes::Bytes;
 use shoal_common::{
     ServiceId,
-    assignment::{Assignment, IngressAssignment},
+    assignment::{Assignment, IngressAssignment, IngressNodes},
 };
 use shoal_proto::{convert::delta_after, pb};
 
@@ -49,5 +49,35 @@ impl Patches {
         }
         changes.push_back(Change { old: held.ingress.clone(), patches, changed: changed.clone() });
         Ok(changed)
+    }
+}
+
+/// The latest rows and lists of the mesh's hosts that hosts have received whole.
+#[derive(Debug, Default)]
+pub(super) struct Wholes(Mutex<VecDeque<(pb::Assignment, Assignment)>>);
+
+impl Wholes {
+    pub(super) fn rows(&self, ingress: Vec<Bytes>) -> anyhow::Result<Rows> {
+        Ok(self.read(pb::Assignment { ingress, ..Default::default() })?.ingress)
+    }
+
+    pub(super) fn nodes(&self, entries: Vec<Bytes>) -> anyhow::Result<IngressNodes> {
+        Ok(self.read(pb::Assignment { entries, ..Default::default() })?.ingress_nodes)
+    }
+
+    fn read(&self, message: pb::Assignment) -> anyhow::Result<Assignment> {
+        if message.ingress.is_empty() && message.entries.is_empty() {
+            return Ok(Assignment::default());
+        }
+        let mut kept = self.0.lock();
+        if let Some((_, read)) = kept.iter().rev().find(|(it, _)| *it == message) {
+            return Ok(read.clone());
+        }
+        let read = Assignment::try_from(message.clone())?;
+        if kept.len() == KEPT {
+            kept.pop_front();
+        }
+        kept.push_back((message, read.clone()));
+        Ok(read)
     }
 }

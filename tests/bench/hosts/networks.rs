@@ -9,12 +9,15 @@ use std::{
 
 use prost::{Message as _, bytes::Bytes};
 use shoal_common::{
-    NetworkId, WorkloadId,
-    assignment::{AssignmentDelta, EndpointAssignment, MapDelta, Table as _},
+    NetworkId,
+    assignment::{Assignment, Endpoints, MapDelta, Table as _},
 };
-use shoal_proto::{convert::network_endpoints, pb};
+use shoal_proto::{
+    convert::{delta_after, network_endpoints},
+    pb,
+};
 
-use super::ingress::Patches;
+use super::ingress::{Patches, Wholes};
 
 /// How many changes are kept for hosts that have not received them yet.
 const KEPT: usize = 256;
@@ -22,7 +25,7 @@ const KEPT: usize = 256;
 /// The endpoints of one network at one time. Hosts that have received the same changes share it.
 #[derive(Debug, Default)]
 pub(super) struct Network {
-    rows: BTreeMap<WorkloadId, Arc<EndpointAssignment>>,
+    rows: Endpoints,
     /// The number of endpoints that serve.
     pub(super) serving: usize,
     encoded: OnceLock<Bytes>,
@@ -41,7 +44,8 @@ impl Network {
 
     /// Encoded as in a full assignment.
     pub(super) fn encoded(&self, id: NetworkId) -> Bytes {
-        let whole = || network_endpoints(id, MapDelta { upsert: self.rows.clone(), remove: Vec::new() });
+        let whole =
+            || network_endpoints(id, &Endpoints::new(), MapDelta::between_shared(&Endpoints::new(), &self.rows));
         self.encoded.get_or_init(whole).clone()
     }
 }
@@ -54,6 +58,7 @@ pub(super) type Networks = BTreeMap<NetworkId, Arc<Network>>;
 pub(super) struct Changes {
     endpoints: Mutex<VecDeque<Change>>,
     pub(super) ingress: Patches,
+    pub(super) whole_ingress: Wholes,
 }
 
 #[derive(Debug)]
@@ -69,7 +74,7 @@ impl Changes {
     pub(super) fn apply(&self, networks: &mut Networks, encoded: Vec<Bytes>) -> anyhow::Result<()> {
         for bytes in encoded {
             let id = NetworkId(Named::decode(bytes.clone())?.network);
-            let new = self.after(networks.get(&id), bytes)?;
+            let new = self.after(id, networks.get(&id), bytes)?;
             if new.rows.is_empty() {
                 networks.remove(&id);
             } else {
@@ -80,15 +85,16 @@ impl Changes {
     }
 
     /// Returns the network after this change. The first host computes it while the others wait.
-    fn after(&self, old: Option<&Arc<Network>>, bytes: Bytes) -> anyhow::Result<Arc<Network>> {
+    fn after(&self, id: NetworkId, old: Option<&Arc<Network>>, bytes: Bytes) -> anyhow::Result<Arc<Network>> {
         let mut changes = self.endpoints.lock();
         let is_same = |c: &&Change| c.old.as_ref().map(Arc::as_ptr) == old.map(Arc::as_ptr) && c.bytes == bytes;
         if let Some(same) = changes.iter().rev().find(is_same) {
             return Ok(Arc::clone(&same.new));
         }
         let message = pb::AssignmentDelta { endpoints: vec![bytes.clone()], ..Default::default() };
-        let delta = AssignmentDelta::try_from(message)?.endpoints;
         let mut rows = old.map(|old| old.rows.clone()).unwrap_or_default();
+        let held = Assignment { endpoints: [(id, rows.clone())].into(), ..Assignment::default() };
+        let delta = delta_after(&held, message)?.endpoints;
         delta.into_values().for_each(|delta| rows.fold(&delta));
         let serving = rows.values().filter(|row| row.serving).count();
         let new = Network { rows, serving, encoded: OnceLock::new() };
