@@ -29,6 +29,8 @@ pub(crate) async fn faults(manager: &Manager, state: &State) -> BTreeMap<NodeId,
 /// Refuses a change after which no majority of the managers would answer.
 pub(crate) async fn keeps_without(manager: &Manager, state: &State, leaving: NodeId) -> Result<(), Refusal> {
     let faults = faults(manager, state).await;
+    // A manager that has stepped down while it was asked does not answer as one, and counts in no majority.
+    let state = manager.consensus.state().borrow().clone();
     let others = state.managers().filter(|other| other.id != leaving);
     let voters = manager.consensus.leadership().borrow().voters.clone();
     // A manager that was just promoted answers before it has the log.
