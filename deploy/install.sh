@@ -33,13 +33,18 @@ broken() { echo "broken   $*"; works=no; }
 # through the firewall. The daemon loads it, and switches that off.
 module() { modprobe -q --dry-run "$1" 2>/dev/null || [ -d "/sys/module/$1" ] || grep -q " $1_" /proc/kallsyms; }
 
+is_at_least() { [ "$(printf '%s\n' "$1" "$2" | sort -V | head -n1)" = "$1" ]; }
+
 preflight() {
     works=yes
     kernel=$(uname -r)
-    if [ "$(printf '%s\n' 6.1 "$kernel" | sort -V | head -n1)" = 6.1 ]; then
+    if is_at_least 6.1 "$kernel"; then
         ok "kernel $kernel"
-    else
+    elif is_at_least 5.12 "$kernel"; then
         warn "kernel $kernel: Shoal was tried with 6.1 and newer, as in Debian 12"
+    else
+        # The OCI runtime needs mount_setattr(2).
+        broken "kernel $kernel: no container starts before Linux 5.12; install a newer kernel, and reboot"
     fi
     for module in overlay vxlan br_netfilter nf_tables; do
         if module $module; then

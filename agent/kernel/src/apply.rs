@@ -296,10 +296,10 @@ impl Run<'_> {
                 self.put_at(at, &route.link, |index| request::delete_route(route.to, route.via, index))
             }
             Op::AddRouting { link, routing, .. } if routing.via().is_some() => {
-                self.put_at(at, link, |index| routing::add(*routing, Some(index)))
+                self.put_at(at, link, |index| routing::add(routing, Some(index)))
             }
-            Op::AddRouting { routing, .. } => self.put(at, routing::add(*routing, None)),
-            Op::DelRouting { routing, .. } => self.put(at, routing::delete(*routing)),
+            Op::AddRouting { routing, .. } => self.put(at, routing::add(routing, None)),
+            Op::DelRouting { routing, .. } => self.put(at, routing::delete(routing)),
             Op::ReplaceTable { family, chains, digest, leads, .. } => {
                 self.settle();
                 let Some(namespace) = self.namespace(op)? else { return Ok(()) };

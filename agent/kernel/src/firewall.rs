@@ -4,7 +4,7 @@
 use shoal_plan::{
     Firewall, FirewallAccess,
     firewall::{self, Rule, Ruleset},
-    nft::{Anchor, Ip},
+    nft::Ip,
 };
 use std::{
     collections::BTreeMap,
@@ -52,8 +52,7 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, FirewallAcces
 
 /// All tables of other programs that filter what this host forwards or receives.
 pub(crate) fn foreign(ns: &Namespace) -> Result<Vec<Ruleset>, Refusal> {
-    let is_foreign = |table: &str| !is_our_table(table) && !Anchor::ALL.iter().any(|anchor| anchor.table() == table);
-    let mut tables = ruleset::filters(&mut ns.filter(), is_foreign)?;
+    let mut tables = ruleset::filters(&mut ns.filter(), |table| !is_our_table(table))?;
     tables.extend(legacy(ns).into_iter().filter_map(|(_, table)| table));
     Ok(tables)
 }

@@ -198,12 +198,6 @@ impl Kernel {
         blocking(move || crate::nft::can(inner.host(), Family::Idle, &table.chains)).await
     }
 
-    /// Creates an anchor in the host's namespace, and returns the socket that owns it. `None` if it exists.
-    pub async fn anchor(&self, anchor: shoal_plan::nft::Anchor) -> Result<Option<std::os::fd::OwnedFd>, Refusal> {
-        let inner = self.inner.clone();
-        blocking(move || crate::nft::anchor(inner.host(), anchor)).await
-    }
-
     /// Checks that rules may change the headers of a packet. Some kernels refuse that in a user namespace.
     pub async fn rewrites(&self) -> Result<(), Refusal> {
         let inner = self.inner.clone();

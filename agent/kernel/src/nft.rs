@@ -5,17 +5,16 @@
 //! the one taken after our last write.
 
 use nix::errno::Errno;
-use nix::libc::NETLINK_NETFILTER;
 use shoal_plan::{
     Backend, Set, Shared, differences,
-    nft::{Anchor, Chain, Family},
+    nft::{Chain, Family},
 };
-use std::{collections::BTreeMap, os::fd::OwnedFd, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     flows,
     namespace::Namespace,
-    netlink::{Refusal, Socket, nftables, table},
+    netlink::{Refusal, nftables, table},
     ours::{FAMILIES, is_our_table},
     tables::{Key, Made},
 };
@@ -123,16 +122,6 @@ pub(crate) fn change(ns: &Namespace, family: Family, change: &Change<'_>) -> Res
 /// Deletes a table if it exists.
 pub(crate) fn delete(ns: &Namespace, family: Family) -> Result<(), Refusal> {
     apply(ns, table::replace(number(family), family.table(), None), None, false)
-}
-
-/// Creates an anchor, and returns the socket that owns it. `None` if it exists.
-pub(crate) fn anchor(ns: &Namespace, anchor: Anchor) -> Result<Option<OwnedFd>, Refusal> {
-    if nftables::tables(&mut ns.filter())?.contains(&(nftables::INET, anchor.table().to_owned())) {
-        return Ok(None);
-    }
-    let mut owner = ns.enter(|| Socket::open(NETLINK_NETFILTER))??;
-    beside(ns, || owner.transaction(table::owned(nftables::INET, anchor.table(), &anchor.chains())))?;
-    Ok(Some(owner.duplicate()?))
 }
 
 /// NFPROTO_*.

@@ -12,6 +12,7 @@ use crate::{
     ns::Ns,
     obstacle::Obstacle,
     op::Op,
+    routing::Routing,
     shared::Shared,
     world::{Link, LinkKind, Namespace, World},
 };
@@ -87,6 +88,7 @@ fn leave_names(possible: &mut World, taken: &BTreeSet<LinkName>) {
         !lost
     });
     host.sysctls.retain(|path, _| !taken.iter().any(|name| names::sysctl_link(path) == Some(name.as_str())));
+    host.routing.retain(|part| !matches!(part, Routing::Holding(link, _) if taken.contains(link)));
     if !taken.is_empty() {
         for table in host.tables.values_mut() {
             *table = nft::without(table, taken).into();

@@ -4,7 +4,7 @@
 //! host, and leaves the source as it is. So the serving host knows from each tracked connection where its answers have to go,
 //! and one client port can reach a task through two ingress nodes at once.
 
-use ipnet::IpNet;
+use ipnet::{IpNet, Ipv4Subnets};
 use shoal_common::{LinkName, MacAddr, Vni, mesh::NodeIndex};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -37,6 +37,16 @@ fn net(ip: Ip, bits: u32, prefix: u8) -> IpNet {
 /// The addresses of the whole mesh, or of its encrypted half.
 pub fn block(ip: Ip, only_encrypted: bool) -> IpNet {
     if only_encrypted { net(ip, BLOCK | ENCRYPTED, BLOCK_BITS + 1) } else { net(ip, BLOCK, BLOCK_BITS) }
+}
+
+/// The blocks with all addresses that a cluster can use. They end below 255.255.255.255, which the kernel looks up like any
+/// other address when a program sends a broadcast.
+pub(crate) fn used_blocks(ip: Ip) -> Vec<IpNet> {
+    let last = BLOCK | ENCRYPTED | (NodeIndex::MAX << NodeIndex::BITS) | ((1 << NodeIndex::BITS) - 1);
+    match ip {
+        Ip::V4 => Ipv4Subnets::new(BLOCK.into(), last.into(), 0).map(IpNet::V4).collect(),
+        Ip::V6 => vec![block(ip, false)],
+    }
 }
 
 /// Whether this is an address inside the mesh.
@@ -105,6 +115,8 @@ mod tests {
                 assert!(side.own(Ip::V6).contains(&side.to(Ip::V6, server)) && contains(side.to(Ip::V6, server)));
             }
             assert!(side.mac() != gateway_mac());
+            assert!(used_blocks(Ip::V4).iter().any(|block| block.contains(&side.own(Ip::V4))));
         }
+        assert!(used_blocks(Ip::V4).iter().all(|block| !block.contains(&IpAddr::V4(Ipv4Addr::BROADCAST))));
     }
 }

@@ -84,6 +84,7 @@ pub fn plan(desired: &World, actual: &World, observed: &BTreeSet<Ns>) -> Vec<Op>
 #[derive(Default)]
 struct Steps {
     add_barriers: Vec<Op>,
+    del_holds: Vec<Op>,
     lead_away: Vec<Op>,
     del_routes: Vec<Op>,
     del_tables: Vec<Op>,
@@ -106,6 +107,7 @@ struct Steps {
     hand_over: Vec<Op>,
     add_tables: Vec<Op>,
     lead_there: Vec<Op>,
+    add_holds: Vec<Op>,
     forget_flows: Vec<Op>,
     del_barriers: Vec<Op>,
     firewalls: Vec<Op>,
@@ -122,6 +124,8 @@ impl Steps {
         [
             // A barrier exists before anything sends to its addresses, and until nothing does.
             self.add_barriers,
+            // A hold exists only while the table lets packets pass it.
+            self.del_holds,
             // Remove the rules for old backends first: in the host's table, which leads to the sandboxes, and then in
             // the sandboxes' tables.
             self.lead_away,
@@ -155,6 +159,7 @@ impl Steps {
             self.add_tables,
             // The host's table comes last, because it leads to the sandboxes.
             self.lead_there,
+            self.add_holds,
             // Delete conntrack entries after the new tables are in place. Otherwise the old rules would re-create them.
             self.forget_flows,
             self.del_barriers,
@@ -444,13 +449,18 @@ fn routes(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
             let step = match old.via() {
                 Some(_) => &mut steps.del_routes,
                 None if old.is_barrier() => &mut steps.del_barriers,
+                None if old.needs_table() => &mut steps.del_holds,
                 None => &mut steps.del_rules,
             };
-            step.push(Op::DelRouting { ns, link: link.clone(), routing: *old });
+            step.push(Op::DelRouting { ns, link: link.clone(), routing: old.clone() });
         }
         for new in want.routing.difference(&have.routing) {
-            let step = if new.is_barrier() { &mut steps.add_barriers } else { &mut steps.add_routes };
-            step.push(Op::AddRouting { ns, link: link.clone(), routing: *new });
+            let step = match new {
+                _ if new.is_barrier() => &mut steps.add_barriers,
+                _ if new.needs_table() => &mut steps.add_holds,
+                _ => &mut steps.add_routes,
+            };
+            step.push(Op::AddRouting { ns, link: link.clone(), routing: new.clone() });
         }
     }
     // The main routing table belongs to the host's operator. Barriers aside, we delete no route there, and add

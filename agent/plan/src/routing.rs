@@ -2,8 +2,9 @@
 //! sandbox, and the answers of published ports on a host that routes by source address ([`others`]).
 //!
 //! Barriers keep packets for private addresses off the default route. They are routes, so they hold without nftables and
-//! without a daemon.
+//! without a daemon. Neither does a [`hold`] need them.
 
+pub mod hold;
 pub mod others;
 
 use ipnet::IpNet;
@@ -17,6 +18,7 @@ pub const RETURNS: u32 = 0x1000_0000;
 /// The bit that exempts a lookup from [`TABLE`] if its packet comes from the mesh. The client's packets have it: they
 /// are routed as usual, and only their reverse path check uses [`TABLE`], so a host needs no route to the client. Answers
 /// have it for the opposite reason: their reverse path check looks from the mesh's side, and must find the container.
+/// It also gets a packet past a [`hold`].
 pub const ARRIVES: u32 = 0x0800_0000;
 /// The bits of a packet's mark that hold the number of a [`others::SourceTable`].
 pub const SOURCE_TABLE: u32 = 0x0700_0000;
@@ -28,15 +30,19 @@ pub const NARROW_MTU: u32 = 1280;
 pub const BARRIER_METRIC: u32 = 4_000_007_368;
 
 /// A rule, the route of [`TABLE`], or a barrier in the main table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Routing {
     /// A barrier that drops packets silently. An ICMP error would end their connection, and would quote them in clear.
     Blackhole(IpNet),
     /// A barrier that answers with an ICMP error.
     Unreachable(IpNet),
-    /// The rule that looks up the mesh's addresses in the main table, with its priority. The table of a VPN or of a source
+    /// A rule that looks up a block of our addresses in the main table, with its priority. The table of a VPN or of a source
     /// address has a default route of its own. Packets with [`RETURNS`] are exempt.
-    Confining(Ip, u32),
+    Confining(IpNet, Lookups, u32),
+    /// A rule that hides an IPv4 block from lookups without a mark, with its priority ([`hold`]).
+    Hiding(IpNet, u32),
+    /// A rule that drops IPv6 packets without a mark that come from a link, with its priority ([`hold`]).
+    Holding(LinkName, u32),
     /// The default route of [`TABLE`].
     Gateway(IpAddr),
     /// The default route of [`TABLE`], limited to [`NARROW_MTU`].
@@ -49,30 +55,50 @@ pub enum Routing {
     Answering { ip: Ip, priority: u32, mark: u32, table: u32 },
 }
 
+/// The lookups to which a [`Routing::Confining`] applies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Lookups {
+    All,
+    /// Those for the host's own packets.
+    Local,
+    /// Those with [`ARRIVES`].
+    Marked,
+}
+
 impl Routing {
     /// The priorities of the rules, unless another program has an earlier rule ([`others::OtherRouting::priority`]).
     pub const ARRIVING: u32 = 73;
     pub const RETURNING: u32 = 74;
 
-    pub fn ip(self) -> Ip {
-        match self {
+    pub fn ip(&self) -> Ip {
+        match *self {
             Self::Gateway(via) | Self::Narrow(via) => Ip::of(via),
-            Self::Blackhole(to) | Self::Unreachable(to) => Ip::of(to.addr()),
-            Self::Confining(ip, _) | Self::Arriving(ip, _) | Self::Returning(ip, _) | Self::Answering { ip, .. } => ip,
+            Self::Blackhole(to) | Self::Unreachable(to) | Self::Confining(to, ..) | Self::Hiding(to, _) => {
+                Ip::of(to.addr())
+            }
+            Self::Holding(..) => Ip::V6,
+            Self::Arriving(ip, _) | Self::Returning(ip, _) | Self::Answering { ip, .. } => ip,
         }
     }
 
-    pub fn is_barrier(self) -> bool {
+    pub fn is_barrier(&self) -> bool {
         matches!(self, Self::Blackhole(_) | Self::Unreachable(_))
     }
 
+    /// Whether this rule drops all packets that the host's table has not marked.
+    pub fn needs_table(&self) -> bool {
+        matches!(self, Self::Hiding(..) | Self::Holding(..))
+    }
+
     /// The next hop, if this is the route of [`TABLE`].
-    pub fn via(self) -> Option<IpAddr> {
-        match self {
+    pub fn via(&self) -> Option<IpAddr> {
+        match *self {
             Self::Gateway(via) | Self::Narrow(via) => Some(via),
             Self::Blackhole(_)
             | Self::Unreachable(_)
             | Self::Confining(..)
+            | Self::Hiding(..)
+            | Self::Holding(..)
             | Self::Arriving(..)
             | Self::Returning(..)
             | Self::Answering { .. } => None,

@@ -33,6 +33,13 @@ impl Transit {
         TRANSIT_POOLS
     }
 
+    /// The smallest blocks that contain the pairs of all VNIs.
+    pub(crate) fn used_blocks() -> [IpNet; 2] {
+        /// Those of a VNI, and one for the end of the pair.
+        const BITS: u8 = 25;
+        [IpNet::new_assert(TRANSIT4.into(), 32 - BITS), IpNet::new_assert(TRANSIT6.into(), 128 - BITS)]
+    }
+
     fn both(v4: Ipv4Addr, v6: Ipv6Addr) -> BTreeSet<IpNet> {
         let nets = [IpNet::new(v4.into(), 31), IpNet::new(v6.into(), 127)];
         nets.into_iter().filter_map(Result::ok).collect()

@@ -11,7 +11,7 @@ use std::{
 use crate::{
     ip::Ip,
     link_record::LinkRecord,
-    nft::{Anchor, Family, Flow, Protocol, Table},
+    nft::{Family, Flow, Protocol, Table},
     ns::Ns,
     obstacle::Obstacle,
     routing::Routing,
@@ -66,8 +66,6 @@ pub struct Namespace {
     pub routing: BTreeSet<Routing>,
     /// nftables tables with our name ([`crate::names::TABLE`]).
     pub tables: BTreeMap<Family, Shared<Table>>,
-    /// Desired in the host's namespace. No operation creates them, because a process has to hold each.
-    pub anchors: BTreeSet<Anchor>,
     /// The sysctls that we set: path below `/proc/sys` to value. An observation has those in [`crate::names::sysctls`]
     /// (and [`crate::names::LINK_SYSCTLS`]) that exist, and those of foreign links that [`crate::forwarding`] needs.
     pub sysctls: Shared<BTreeMap<String, String>>,

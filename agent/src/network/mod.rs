@@ -1,6 +1,5 @@
 //! The networking of this host: the reconciler, and what decides when it runs and what it observes.
 
-mod anchors;
 mod debounce;
 mod default_routes;
 pub(crate) mod greetings;

@@ -18,7 +18,7 @@ use shoal_common::{
     tunnel::PublicKey,
 };
 use shoal_kernel::Kernel;
-use shoal_plan::{Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network, nft::Anchor};
+use shoal_plan::{Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network};
 use shoal_rt::Backoff;
 use shoal_runtime::Runtime;
 use std::{
@@ -33,7 +33,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    anchors,
     debounce::Debounce,
     greetings::Greetings,
     ports::Ports,
@@ -61,7 +60,6 @@ pub(crate) struct Reconciler {
     kernel: Kernel,
     runtime: Runtime,
     ports: Ports,
-    anchors: watch::Sender<Option<BTreeSet<Anchor>>>,
     checks: mpsc::Receiver<Check>,
     host: Host,
     facts: HostFacts,
@@ -130,7 +128,6 @@ impl Reconciler {
             kernel: host.kernel().clone(),
             runtime: host.runtime().clone(),
             ports: Ports::new(host.resolver().clone()),
-            anchors: watch::Sender::default(),
             checks: host.checks().open(),
             host: host.clone(),
             facts,
@@ -182,8 +179,7 @@ impl Reconciler {
         let mut kernel = self.kernel.changes();
         let mut containers = self.runtime.changes();
         let mut ports = self.ports.changes();
-        let anchoring = anchors::keep(self.host.resolver().clone(), self.anchors.subscribe());
-        let asking = futures::future::join(self.ports.requester().run(), anchoring);
+        let asking = self.ports.requester().run();
         tokio::pin!(asking);
         let mut periodic = interval(RESYNC_EVERY);
         periodic.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -328,8 +324,6 @@ impl Reconciler {
         };
         let is_full = due == Due::Everything;
         let right = due == Due::These(BTreeSet::new()) || self.work(due, repair, assumed).await;
-        let anchors = self.desired.namespaces.get(&Ns::Host).map(|host| host.anchors.clone());
-        self.anchors.send_if_modified(|before| std::mem::replace(before, anchors) != *before);
         if is_full {
             self.find_conditions().await;
         }

@@ -6,7 +6,7 @@
 use shoal_common::{WorkloadId, assignment::Assignment, chain};
 use shoal_dns::{RESOLVER_ADDRESS, Scope};
 use shoal_kernel::Kernel;
-use shoal_plan::{Listener, Ns, names::RESOLVER_PORT, nft::Anchor};
+use shoal_plan::{Listener, Ns, names::RESOLVER_PORT};
 use std::{
     collections::{BTreeMap, BTreeSet},
     io,
@@ -54,8 +54,6 @@ pub(crate) enum Error {
         #[source]
         source: io::Error,
     },
-    #[error("cannot create an nftables table with an owner, which needs Linux 5.12")]
-    Anchor(#[source] shoal_kernel::Refusal),
     #[error("{0}")]
     Refused(String),
 }
@@ -88,7 +86,6 @@ struct Inner {
     /// Carries assignments.
     names: LazyConnection,
     counts: LazyConnection,
-    anchors: LazyConnection,
     /// The assignment that DNS queries are answered from.
     assignments: watch::Sender<Arc<Assignment>>,
 }
@@ -114,7 +111,6 @@ impl Client {
             ports: LazyConnection::default(),
             names: LazyConnection::default(),
             counts: LazyConnection::default(),
-            anchors: LazyConnection::default(),
             assignments: watch::Sender::default(),
         }))
     }
@@ -263,18 +259,6 @@ impl Client {
             }
             other => Err(unexpected(&other)),
         }
-    }
-
-    /// Creates an anchor unless it exists, and makes the resolver hold it until its process ends.
-    pub(crate) async fn hold(&self, anchor: Anchor) -> Result<(), Error> {
-        // A resolver of another build takes its anchors with it, so wait until it has been replaced.
-        self.up().await?;
-        let Some(owner) = self.0.kernel.anchor(anchor).await.map_err(Error::Anchor)? else { return Ok(()) };
-        done(self.ask(&self.0.anchors, &Request::Anchor(anchor), &[owner.as_fd()]).await?)
-    }
-
-    pub(crate) async fn release(&self, anchor: Anchor) -> Result<(), Error> {
-        done(self.ask(&self.0.anchors, &Request::Anchor(anchor), &[]).await?)
     }
 
     /// The containers that the resolver serves, including those that an earlier daemon asked for.

@@ -4,14 +4,11 @@ use nix::{
     fcntl::{Flock, FlockArg},
     net::if_::if_nametoindex,
 };
-use parking_lot::Mutex;
 use shoal_dns::upstream_servers;
-use shoal_plan::nft::Anchor;
 use std::{
-    collections::BTreeMap,
     fs::{File, Permissions},
     io,
-    os::{fd::OwnedFd, unix::fs::PermissionsExt as _},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -105,7 +102,6 @@ async fn accept(listener: UnixListener, process: &Arc<Process>) {
 struct Process {
     served: Arc<Served>,
     ports: Ports,
-    anchors: Mutex<BTreeMap<Anchor, Vec<OwnedFd>>>,
     /// Open connections of daemons.
     daemons: AtomicUsize,
     quit: CancellationToken,
@@ -140,12 +136,6 @@ impl Process {
                 Request::Listen(ports) => {
                     let closed = self.ports.listen_at(ports.into_iter().collect()).await;
                     Reply::Unavailable(closed.into_iter().collect())
-                }
-                Request::Anchor(anchor) => {
-                    let before = self.anchors.lock().insert(anchor, fds);
-                    // Closing the socket blocks until the kernel has deleted its table.
-                    on_a_thread(move || drop(before)).await?;
-                    Reply::Done
                 }
                 Request::Quit => {
                     let _ = connection.send(&wire::encode(&Reply::Done)?, &[]).await;

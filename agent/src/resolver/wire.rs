@@ -6,7 +6,7 @@ use shoal_common::{
     assignment::{Assignment, AssignmentDelta},
 };
 use shoal_dns::{Counts, Scope};
-use shoal_plan::{Listener, nft::Anchor};
+use shoal_plan::Listener;
 use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 pub(super) use crate::helper::wire::{BUILD, Connection, Frame, encode};
@@ -36,8 +36,6 @@ pub(crate) enum Request {
     },
     /// Listens at these ports of the host, each with its servers, and closes all other ports.
     Listen(Vec<(Listener, Vec<SocketAddr>)>),
-    /// Holds the descriptor, a socket that owns this table. Without a descriptor, closes the one that is held.
-    Anchor(Anchor),
     Count,
     Quit,
 }

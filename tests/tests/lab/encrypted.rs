@@ -9,7 +9,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use shoal_tests::{Capture, Shape, canary, eventually, footprint, in_lab};
 use std::fs;
 
-use site::{SETTLE_TIMEOUT, Site};
+use site::{Load, SETTLE_TIMEOUT, Site};
 
 const TUNNEL: &str = "nsenter --net=/run/shoal/netns/tunnel";
 /// Debian's `/etc/nftables.conf`.
@@ -63,12 +63,17 @@ fn outlives_daemons_tunnels_and_rules(site: &Site<'_>) -> anyhow::Result<()> {
     for host in ["w1", "w2"] {
         kill_tunnel(site, host)?;
         load.goes_on().with_context(|| format!("after the end of the tunnel of {host}"))?;
+    }
+    load.end()?;
+    for host in ["w1", "w2"] {
+        // A host without its table resets the connections that it has translated.
+        let _lost = site.load(&tasks)?;
         site.sh(host, RELOAD)?;
         site.soon(host, "nft list chain inet shoal pre | grep -q 7000")?;
-        load.goes_on().with_context(|| format!("after a reload of the firewall of {host}"))?;
+        site.load(&tasks).and_then(Load::end).with_context(|| format!("after a reload of the firewall of {host}"))?;
         ask_route(site)?;
     }
-    load.end().map(drop)
+    Ok(())
 }
 
 /// The kernel's WireGuard has no process, so its link is deleted.

@@ -7,11 +7,11 @@ use shoal_plan::{
     mesh,
     nft::Ip,
     routing::{
-        ARRIVES, BARRIER_METRIC, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE,
+        ARRIVES, BARRIER_METRIC, Lookups, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE,
         others::{OtherRule, Selects},
     },
 };
-use std::{collections::BTreeSet, net::IpAddr};
+use std::{collections::BTreeSet, ffi::CStr, net::IpAddr};
 
 use super::{
     Refusal, Socket,
@@ -28,6 +28,7 @@ const RTM_GETRULE: u16 = 34;
 const HEADER: usize = 12;
 /// Where both headers have the length of the destination's prefix.
 const DESTINATION_BITS: usize = 1;
+/// `FR_ACT_BLACKHOLE` has the same number.
 const RTN_BLACKHOLE: u8 = 6;
 const RTN_UNREACHABLE: u8 = 7;
 
@@ -58,16 +59,24 @@ fn header(ip: Ip, protocol: u8, kind: u8) -> Vec<u8> {
 }
 
 /// The attributes by which we recognise a rule as ours.
-fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
-    let (priority, mark, mask, table, selector) = match routing {
-        Routing::Confining(ip, priority) => {
-            (priority, 0, RETURNS, RT_TABLE_MAIN, Some((RTA_DST, octets(mesh::block(ip, false).addr()))))
+fn rule(routing: &Routing) -> Vec<(u16, Vec<u8>)> {
+    let to = |block: IpNet| (RTA_DST, octets(block.addr()));
+    let from = |link: &str| (FRA_IIFNAME, format!("{link}\0").into_bytes());
+    let (priority, mark, mask, table, selectors) = match *routing {
+        Routing::Confining(block, Lookups::All, priority) => (priority, 0, RETURNS, RT_TABLE_MAIN, vec![to(block)]),
+        Routing::Confining(block, Lookups::Local, priority) => {
+            (priority, 0, RETURNS, RT_TABLE_MAIN, vec![to(block), from("lo")])
         }
+        Routing::Confining(block, Lookups::Marked, priority) => {
+            (priority, ARRIVES, ARRIVES | RETURNS, RT_TABLE_MAIN, vec![to(block)])
+        }
+        Routing::Hiding(block, priority) => (priority, 0, u32::MAX, 0, vec![to(block)]),
+        Routing::Holding(ref link, priority) => (priority, 0, u32::MAX, 0, vec![from(link.as_str())]),
         Routing::Arriving(_, priority) => {
-            (priority, ARRIVES, ARRIVES, RT_TABLE_MAIN, Some((FRA_IIFNAME, format!("{}\0", mesh::link()).into_bytes())))
+            (priority, ARRIVES, ARRIVES, RT_TABLE_MAIN, vec![from(mesh::link().as_str())])
         }
-        Routing::Returning(_, priority) => (priority, RETURNS, RETURNS, TABLE, None),
-        Routing::Answering { priority, mark, table, .. } => (priority, mark, SOURCE_TABLE, table, None),
+        Routing::Returning(_, priority) => (priority, RETURNS, RETURNS, TABLE, Vec::new()),
+        Routing::Answering { priority, mark, table, .. } => (priority, mark, SOURCE_TABLE, table, Vec::new()),
         Routing::Gateway(_) | Routing::Narrow(_) | Routing::Blackhole(_) | Routing::Unreachable(_) => {
             return Vec::new();
         }
@@ -75,25 +84,35 @@ fn rule(routing: Routing) -> Vec<(u16, Vec<u8>)> {
     let numbers = [(FRA_PRIORITY, priority), (FRA_FWMARK, mark), (FRA_FWMASK, mask), (RTA_TABLE, table)];
     // The kernel does not report a mark of 0.
     let numbers = numbers.into_iter().filter(|number| *number != (FRA_FWMARK, 0));
-    numbers.map(|(kind, value)| (kind, value.to_ne_bytes().into())).chain(selector).collect()
+    numbers.map(|(kind, value)| (kind, value.to_ne_bytes().into())).chain(selectors).collect()
 }
 
 fn number(attributes: &[u8], kind: u16) -> Option<u32> {
     Some(u32::from_ne_bytes(attribute(attributes, kind)?.try_into().ok()?))
 }
 
-/// The rule with these attributes, if it is ours.
-fn our_rule(ip: Ip, attributes: &[u8]) -> Option<Routing> {
+/// The rule with this header and these attributes, if it is ours.
+fn our_rule(ip: Ip, head: &[u8], attributes: &[u8]) -> Option<Routing> {
     let [priority, mark, table] =
         [FRA_PRIORITY, FRA_FWMARK, RTA_TABLE].map(|kind| number(attributes, kind).unwrap_or(0));
-    let is_it = |it: &Routing| rule(*it).iter().all(|(kind, value)| attribute(attributes, *kind) == Some(value));
-    let is_marked_ours = attribute(attributes, FRA_PROTOCOL) == Some(&[RTPROT_KERNEL]);
-    let answering = is_marked_ours.then_some(Routing::Answering { ip, priority, mark, table });
-    [Routing::Confining, Routing::Arriving, Routing::Returning]
-        .map(|it| it(ip, priority))
-        .into_iter()
-        .chain(answering)
-        .find(is_it)
+    let mut candidates = vec![Routing::Arriving(ip, priority), Routing::Returning(ip, priority)];
+    if attribute(attributes, FRA_PROTOCOL) == Some(&[RTPROT_KERNEL]) {
+        candidates.push(Routing::Answering { ip, priority, mark, table });
+        if let Some(to) = destination(head, attributes) {
+            // The rule for all lookups comes last, because that for local ones has all of its attributes.
+            let confining = [Lookups::Local, Lookups::Marked, Lookups::All];
+            candidates.extend(confining.map(|lookups| Routing::Confining(to, lookups, priority)));
+            candidates.push(Routing::Hiding(to, priority));
+        }
+        let from = attribute(attributes, FRA_IIFNAME).and_then(|name| CStr::from_bytes_until_nul(name).ok());
+        candidates.extend(from.and_then(|name| Some(Routing::Holding(name.to_str().ok()?.parse().ok()?, priority))));
+    }
+    let is_it = |it: &Routing| rule(it).iter().all(|(kind, value)| attribute(attributes, *kind) == Some(value));
+    candidates.into_iter().find(is_it)
+}
+
+fn destination(head: &[u8], attributes: &[u8]) -> Option<IpNet> {
+    IpNet::new(address(attribute(attributes, RTA_DST)?)?, *head.get(DESTINATION_BITS)?).ok()
 }
 
 /// Reads the rules of other programs.
@@ -102,7 +121,9 @@ pub(crate) fn others(socket: &mut Socket) -> Result<Vec<OtherRule>, Refusal> {
     for ip in Ip::BOTH {
         dump(socket, RTM_GETRULE, &header(ip, 0, 0), |head, attributes| {
             // The kernel's first rule, for local addresses, has no priority.
-            if let Some(priority) = number(attributes, FRA_PRIORITY).filter(|_| our_rule(ip, attributes).is_none()) {
+            if let Some(priority) =
+                number(attributes, FRA_PRIORITY).filter(|_| our_rule(ip, head, attributes).is_none())
+            {
                 let table = number(attributes, RTA_TABLE).unwrap_or(0);
                 found.push(OtherRule { priority, selects: selects(head, attributes), table });
             }
@@ -141,7 +162,7 @@ fn octets(ip: IpAddr) -> Vec<u8> {
 }
 
 /// The request that adds a rule or a route. `over` is the index of the link of a route with a next hop.
-pub(crate) fn add(routing: Routing, over: Option<u32>) -> Vec<u8> {
+pub(crate) fn add(routing: &Routing, over: Option<u32>) -> Vec<u8> {
     let (mut body, is_route) = describe(routing);
     if let Some(index) = over {
         push(&mut body, RTA_OIF, &index.to_ne_bytes());
@@ -151,19 +172,23 @@ pub(crate) fn add(routing: Routing, over: Option<u32>) -> Vec<u8> {
         push(&mut metrics, RTAX_MTU, &NARROW_MTU.to_ne_bytes());
         push(&mut body, RTA_METRICS, &metrics);
     }
+    // The mesh's block contains 255.255.255.255, which must not get the main table's default route past a VPN.
+    if matches!(routing, Routing::Confining(IpNet::V4(_), ..)) {
+        push(&mut body, FRA_SUPPRESS_PREFIXLEN, &0u32.to_ne_bytes());
+    }
     let (kind, flag) = if is_route { (RTM_NEWROUTE, NLM_F_REPLACE) } else { (RTM_NEWRULE, NLM_F_EXCL) };
     request(kind, NLM_F_CREATE | flag, &body)
 }
 
-pub(crate) fn delete(routing: Routing) -> Vec<u8> {
+pub(crate) fn delete(routing: &Routing) -> Vec<u8> {
     let (body, is_route) = describe(routing);
     request(if is_route { RTM_DELROUTE } else { RTM_DELRULE }, 0, &body)
 }
 
 /// The part of a request that identifies a rule or a route, and whether it is a route.
-fn describe(routing: Routing) -> (Vec<u8>, bool) {
+fn describe(routing: &Routing) -> (Vec<u8>, bool) {
     let ip = routing.ip();
-    match routing {
+    match *routing {
         Routing::Gateway(via) | Routing::Narrow(via) => {
             let mut body = header(ip, RTPROT_KERNEL, 1);
             push(&mut body, RTA_TABLE, &TABLE.to_ne_bytes());
@@ -179,10 +204,15 @@ fn describe(routing: Routing) -> (Vec<u8>, bool) {
             push(&mut body, RTA_PRIORITY, &BARRIER_METRIC.to_ne_bytes());
             (body, true)
         }
-        Routing::Confining(..) | Routing::Arriving(..) | Routing::Returning(..) | Routing::Answering { .. } => {
-            let mut body = header(ip, 0, 1);
-            if matches!(routing, Routing::Confining(..)) {
-                body[DESTINATION_BITS] = mesh::block(ip, false).prefix_len();
+        Routing::Confining(..)
+        | Routing::Hiding(..)
+        | Routing::Holding(..)
+        | Routing::Arriving(..)
+        | Routing::Returning(..)
+        | Routing::Answering { .. } => {
+            let mut body = header(ip, 0, if routing.needs_table() { RTN_BLACKHOLE } else { 1 });
+            if let Routing::Confining(to, ..) | Routing::Hiding(to, _) = routing {
+                body[DESTINATION_BITS] = to.prefix_len();
             }
             rule(routing).into_iter().for_each(|(kind, value)| push(&mut body, kind, &value));
             push(&mut body, FRA_PROTOCOL, &[RTPROT_KERNEL]);
@@ -193,8 +223,8 @@ fn describe(routing: Routing) -> (Vec<u8>, bool) {
 
 /// The route with this header and these attributes, if it is a barrier of ours.
 fn barrier(head: &[u8], attributes: &[u8]) -> Option<Routing> {
-    let &[_, bits, _, _, _, RTPROT_KERNEL, _, kind, ..] = head else { return None };
-    let to = IpNet::new(address(attribute(attributes, RTA_DST)?)?, bits).ok()?;
+    let &[_, _, _, _, _, RTPROT_KERNEL, _, kind, ..] = head else { return None };
+    let to = destination(head, attributes)?;
     let is_ours =
         [RTA_TABLE, RTA_PRIORITY].map(|it| number(attributes, it)) == [RT_TABLE_MAIN, BARRIER_METRIC].map(Some);
     match kind {
@@ -213,7 +243,7 @@ pub(crate) fn is_barrier(payload: &[u8]) -> bool {
 pub(crate) fn observe(socket: &mut Socket, is_host: bool) -> Result<BTreeSet<Routing>, Refusal> {
     let mut found = BTreeSet::new();
     for ip in Ip::BOTH.into_iter().filter(|ip| is_host || *ip == Ip::V6) {
-        dump(socket, RTM_GETRULE, &header(ip, 0, 0), |_, attributes| found.extend(our_rule(ip, attributes)))?;
+        dump(socket, RTM_GETRULE, &header(ip, 0, 0), |head, attributes| found.extend(our_rule(ip, head, attributes)))?;
         let mut of_table = header(ip, 0, 0);
         push(&mut of_table, RTA_TABLE, &TABLE.to_ne_bytes());
         dump(socket, RTM_GETROUTE, &of_table, |_, attributes| {

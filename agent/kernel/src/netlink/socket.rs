@@ -17,7 +17,7 @@ use rtnetlink::{
 };
 use std::{
     io,
-    os::fd::{AsFd, AsRawFd, OwnedFd},
+    os::fd::{AsFd, AsRawFd},
 };
 
 use super::attr::{HEADER, Message, attribute, messages, text};
@@ -109,11 +109,6 @@ impl Socket {
         }
         setsockopt(&inner, sockopt::ReceiveTimeout, &TimeVal::new(ANSWER_TIMEOUT_SECONDS, 0))?;
         Ok(Self { inner, sequence: 0 })
-    }
-
-    /// Another descriptor of this socket.
-    pub(crate) fn duplicate(&self) -> io::Result<OwnedFd> {
-        self.inner.as_fd().try_clone_to_owned()
     }
 
     /// Makes the kernel validate and apply the filters in dump requests.

@@ -75,14 +75,12 @@ async fn write(host: &Host, family: Family, table: &Table) {
 fn listed(host: &Host) -> Vec<String> {
     let text = host.run(Ns::Host, "nft -nn list ruleset").replace(",\n", ", ");
     let sorted = |line: &str| match (line.find('{'), line.rfind('}')) {
-        (Some(from), Some(to)) if line.contains("@th,96,32") => {
-            let hex = |ip: Ipv4Addr| format!("{:#x}", ip.to_bits());
-            let number = |text: &str| text.parse().map_or_else(|_| text.to_owned(), hex);
-            let mut elements: Vec<_> = line[from + 1..to]
-                .split(',')
-                .filter_map(|element| element.trim().split_once(" . "))
-                .map(|(ip, vni)| format!("{ip} . {}", number(vni)))
-                .collect();
+        (Some(from), Some(to)) if line.contains("@th,96,16") => {
+            let number = |text: &str| {
+                text.strip_prefix("0x").map_or(text.to_owned(), |hex| u16::from_str_radix(hex, 16).unwrap().to_string())
+            };
+            let element = |text: &str| Vec::from_iter(text.trim().split(" . ").map(number)).join(" . ");
+            let mut elements = Vec::from_iter(line[from + 1..to].split(',').map(element));
             elements.sort_unstable();
             format!("{}{{ {} }}{}", &line[..from], elements.join(", "), &line[to + 1..])
         }
@@ -109,7 +107,7 @@ fn listed(host: &Host) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nft_lists_our_tables_like_its_own() {
+async fn nft_lists_our_tables_like_its_own_and_loads_those_of_a_host_again() {
     let (ours, nfts) = (Host::new(), Host::new());
     let open = nft::Bridge {
         subnets: ["172.20.7.0/24", "172.20.128.0/18", "fd00:70::/60"].iter().map(|s| s.parse().unwrap()).collect(),
@@ -160,6 +158,9 @@ async fn nft_lists_our_tables_like_its_own() {
         nft::host(&nft::HostRules {
             ingress: vec![meshed(&["10.0.9.11:80"], nft::Ip::V4), meshed(&["[fd00:9::b]:80"], nft::Ip::V6)].into(),
             mesh: Some(nft::Mesh { vtep: [192, 0, 2, 1].into(), room: 1450, theirs, serves: true }),
+            held: Some(["172.20.7.0/24", "240.0.0.0/7"].map(|block| block.parse().unwrap()).into()),
+            has_access: true,
+            out_of_reach: ["10.8.0.0/24", "fd00:8::/64"].map(|block| block.parse().unwrap()).into(),
             vxlan: Some(nft::Vxlan { untracked: Some([192, 0, 2, 1].into()), ..vxlan(&["192.0.2.2"], 4789) }),
             ..bridges(&[("shoal0", open.clone())])
         }),
@@ -200,6 +201,10 @@ async fn nft_lists_our_tables_like_its_own() {
         host(&["192.0.2.1", "192.0.2.2", "2001:db8::1"], 4790, &[]),
         host(&["192.0.2.1", "2001:db8::1", "2001:db8::2"], 4790, &[]),
         host(&[], 4789, &[]),
+        nft::host(&nft::HostRules {
+            vxlan: Some(nft::Vxlan { tunnel_from: Some([192, 0, 2, 1].into()), ..vxlan(&[], 4789) }),
+            ..Default::default()
+        }),
         nft::host(&nft::HostRules {
             keeps_idle: true,
             ports: ports.clone().into(),
@@ -243,7 +248,11 @@ async fn nft_lists_our_tables_like_its_own() {
         vec![port("shpv-0", 11, true, false), port("shpw-0", 12, false, true), port("shpx-1", 13, true, true)],
     ];
     let of_bridges = ports.iter().filter_map(|ports| guard(ports)).map(|table| (Family::Bridge, table));
-    let tables = tables.into_iter().map(|table| (Family::Inet, table)).chain([(Family::Idle, nft::idle())]);
+    let names = |name: &str| BTreeSet::from([name.to_owned()]);
+    let (bridges, foreign_bridges, links) = (names("shoal0"), names("virbr0"), names("eth0"));
+    let forward = nft::forward(&nft::Forward { bridges, has_mesh_ports: true, foreign_bridges, links, has_v6: true });
+    let of_host = [(Family::Idle, nft::idle()), (Family::Forward, forward.unwrap())];
+    let tables = tables.into_iter().map(|table| (Family::Inet, table)).chain(of_host);
     // `nft` 1.0.6 lists the ports of a policy wrongly, also its own.
     let peers = ["10.0.9.11/32", "10.0.9.12/32", "10.1.0.0/20", "10.2.0.0/20", "fd00:9::b/128"]
         .map(|net| (net.parse().unwrap(), None));
@@ -258,7 +267,7 @@ async fn nft_lists_our_tables_like_its_own() {
     let others = [(Family::Policy, policy), (Family::Bridge, nft::only_ip(&narrowing))];
     for (family, table) in tables.chain(of_bridges).chain(others) {
         // Only one table at a time, of whichever family.
-        for other in [Family::Inet, Family::Bridge, Family::Idle, Family::Policy] {
+        for other in [Family::Inet, Family::Bridge, Family::Idle, Family::Forward, Family::Policy] {
             ours.kernel.apply(&Op::DelTable { ns: Ns::Host, family: other }).await.unwrap();
         }
         write(&ours, family, &table).await;
@@ -266,9 +275,16 @@ async fn nft_lists_our_tables_like_its_own() {
         let file = nfts.run_dir().join("table");
         std::fs::write(&file, format!("flush ruleset\n{text}")).unwrap();
         nfts.run(Ns::Host, &format!("nft -f {}", file.display()));
-        let (ours, nfts) = (listed(&ours), listed(&nfts));
-        assert!(ours.len() > 3, "{ours:?}");
-        assert_eq!(ours, nfts, "of {text}");
+        let written = listed(&ours);
+        assert!(written.len() > 3, "{written:?}");
+        assert_eq!(written, listed(&nfts), "of {text}");
+        // The tables of sandboxes and of the mesh's bridge are in no host's rule set.
+        if family != Family::Policy && !text.contains("svc") && !text.contains("@ll,16,32") {
+            let saved = ours.run(Ns::Host, "nft list ruleset");
+            std::fs::write(&file, format!("flush ruleset\n{saved}")).unwrap();
+            nfts.run(Ns::Host, &format!("nft -f {}", file.display()));
+            assert_eq!(written, listed(&nfts), "of {saved}");
+        }
     }
 }
 

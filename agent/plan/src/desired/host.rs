@@ -10,7 +10,13 @@ use super::{
     overlay,
     ports::Ports,
 };
-use crate::{mesh, names, nft, ns::Ns, routing::Routing, transit::Transit, world::Namespace};
+use crate::{
+    mesh, names, nft,
+    ns::Ns,
+    routing::{Lookups, Routing, hold, others::OtherRouting},
+    transit::Transit,
+    world::Namespace,
+};
 
 pub(super) fn namespace(
     cx: &Context<'_>,
@@ -44,6 +50,7 @@ pub(super) fn namespace(
             host.namespace.forwards.v6 |= is_used && has_v6(network);
         }
     }
+    guard_routes(cx, &mut host);
     if let Some(mesh) = &cx.mesh {
         mesh.on_host(cx, &mut host);
     }
@@ -71,7 +78,6 @@ pub(super) fn namespace(
         let untracked = (has_overlays && cx.host.is_unfiltered && !is_tunnelled).then(|| cx.local_address());
         let tunnel_from = (has_overlays && is_tunnelled).then(|| cx.local_address());
         table.vxlan = Some(nft::Vxlan { port, peers, overlays: has_overlays, untracked, tunnel_from });
-        namespace.anchors = nft::Anchor::needed_by(&table);
         parts.host.evict_unused();
         let mut table = parts.host.get((), table, |table| nft::host(table).into());
         table.flows.alive = alive;
@@ -83,10 +89,40 @@ pub(super) fn namespace(
 
 /// The mesh's barriers do not wait for its link, because a proxy may send before the link exists.
 fn barriers(cx: &Context<'_>) -> impl Iterator<Item = Routing> {
-    let blocks = nft::Ip::BOTH.map(|ip| mesh::block(ip, false));
     // A barrier would hide the other hosts from a host whose own network uses the block.
-    let needed = blocks.into_iter().filter(|block| cx.node.mesh.is_some() && !block.contains(&cx.local_address()));
+    let is_needed = |ip: &nft::Ip| cx.node.mesh.is_some() && !mesh::block(*ip, false).contains(&cx.local_address());
+    let needed = nft::Ip::BOTH.into_iter().filter(is_needed).flat_map(mesh::used_blocks);
     needed.map(Routing::Blackhole).chain(cx.node.barriers.iter().copied().map(Routing::Unreachable))
+}
+
+/// Keeps the addresses of the networks' links in the main table, and adds the [`hold`] if this host answers through the tunnel.
+fn guard_routes(cx: &Context<'_>, host: &mut HostBuilder<'_>) {
+    let holds = cx.node.tunnel.encrypts() && cx.mesh.as_ref().is_some_and(|mesh| mesh.serves());
+    let OtherRouting { priority, has_rules, .. } = cx.host.routing;
+    if !holds && !has_rules {
+        return;
+    }
+    let routed = host.namespace.links.iter().filter(|(_, link)| !link.addresses.is_empty());
+    let (links, addresses): (Vec<_>, Vec<_>) =
+        routed.map(|(name, link)| (name.clone(), link.addresses.clone())).unzip();
+    let block = |own: IpNet| Transit::used_blocks().into_iter().find(|it| it.contains(&own)).unwrap_or(own);
+    let blocks = addresses.into_iter().flatten().filter(|own| *own != names::link_local_gateway()).map(block);
+    // Each rule costs time for every packet that the host routes.
+    for block in IpNet::aggregate(&blocks.collect()) {
+        if holds && block.addr().is_ipv4() && !block.contains(&cx.local_address()) {
+            host.namespace.routing.extend(hold::of_block(block, priority));
+            host.table.held.get_or_insert_default().insert(block);
+        } else if has_rules {
+            host.namespace.routing.insert(Routing::Confining(block, Lookups::All, priority));
+        }
+    }
+    for link in links.into_iter().filter(|_| holds) {
+        for (setting, value) in hold::SYSCTLS {
+            host.set(format!("net/ipv4/conf/{link}/{setting}"), value);
+        }
+        host.table.held.get_or_insert_default();
+        host.namespace.routing.insert(hold::of_link(link, priority));
+    }
 }
 
 /// A host that has an address on an overlay gets its link there only with the first container that is wired.

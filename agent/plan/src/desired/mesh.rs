@@ -14,7 +14,7 @@ use crate::{
     names,
     nft::{self, Ip},
     ns::Ns,
-    routing::Routing,
+    routing::{Lookups, Routing},
     transit::Transit,
     world::{Fdb, Link, LinkKind, Namespace, Neighbour, PortFlags},
 };
@@ -132,7 +132,11 @@ impl Inputs {
                 ip: self.side(encrypted).to(ip, index),
                 mac: Side { index, encrypted }.mac(),
             }));
-            host.namespace.routing.insert(Routing::Confining(ip, cx.host.routing.priority));
+            host.namespace.routing.insert(Routing::Confining(
+                mesh::block(ip, false),
+                Lookups::All,
+                cx.host.routing.priority,
+            ));
             if self.serves() {
                 let gateway = self.side(false).gateway(ip);
                 link.neighbours.insert(Neighbour { ip: gateway, mac: mesh::gateway_mac() });

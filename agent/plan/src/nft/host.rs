@@ -14,7 +14,7 @@ use super::{
 };
 use crate::{
     names,
-    routing::others::SourceTable,
+    routing::{ARRIVES, others::SourceTable},
     shared::{Set, Shared},
 };
 
@@ -40,6 +40,8 @@ pub struct HostRules {
     pub has_access: bool,
     /// The subnets of the overlays with host access on which the host has no such link.
     pub out_of_reach: BTreeSet<IpNet>,
+    /// Set if routing rules [hold back](crate::routing::hold) packets without a mark: the IPv4 blocks that they hide.
+    pub held: Option<BTreeSet<IpNet>>,
     /// Whether this kernel supports our own timeout for idle connections ([`super::idle`]).
     pub keeps_idle: bool,
 }
@@ -105,6 +107,7 @@ pub fn host(of: &HostRules) -> Table {
         at(Hook::FilterInput, "in", input(of)),
     ]);
     chains.extend(of.mesh.iter().filter(|mesh| mesh.serves).flat_map(|_| mesh::returns()));
+    chains.extend(of.held.iter().map(|hidden| at(Hook::LatePrerouting, "release", release(of, hidden))));
     let pools: BTreeSet<IpNet> =
         of.bridges.values().flat_map(|bridge| &bridge.subnets).chain(&of.transits).copied().collect();
     if of.publishes() && !of.source_tables.is_empty() {
@@ -150,7 +153,19 @@ fn answers(tables: &[SourceTable], pools: &BTreeSet<IpNet>) -> Vec<Rule> {
     rules
 }
 
-pub(super) fn uplinks() -> Interface {
+/// Gets the containers' packets past the [hold](crate::routing::hold). What leaves with a mark keeps it as it is, because
+/// another program's routing rule may compare all of its bits.
+fn release(of: &HostRules, hidden: &BTreeSet<IpNet>) -> Vec<Rule> {
+    let mark = || Action::Mark(ARRIVES);
+    let mut rules = Vec::from_iter(hidden.iter().map(|block| rule([Match::ToNet(*block)], mark())));
+    rules.push(rule([Match::In(mesh::link())], Action::Accept));
+    let leaving = |from| rule([Match::In(from), Match::Unmarked], mark());
+    rules.push(leaving(uplinks()));
+    rules.extend(about(of.which(|_| true), |these| leaving(Interface::OneOf(these))));
+    rules
+}
+
+fn uplinks() -> Interface {
     Interface::Prefixed(names::HOST_LINK_PREFIX.to_owned())
 }
 

@@ -1,6 +1,5 @@
 //! Our nftables tables: what is in each, as text and as values, and the digest by which an observer recognises them.
 
-mod anchor;
 mod bridge;
 mod edit;
 mod forward;
@@ -24,7 +23,6 @@ use std::{
 };
 
 pub use crate::ip::Ip;
-pub use anchor::Anchor;
 pub use bridge::{Port, narrowing, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};
@@ -34,7 +32,7 @@ pub use mesh::{Mesh, mesh};
 pub use policy::{Peers, Permits, only_ip, permitted, policy};
 pub use rule::{
     Action, Addresses, Chain, DROPS_BYTES, DROPS_GROUP, End, Entry, Family, HALF_CLOSED, Hook, IDLE, IDLE_POLICY,
-    Interface, Key, Map, Match, Protocol, RETURN_PORTS, Receiver, Rule, TAG,
+    Interface, Key, Map, Match, Protocol, RETURN_PORTS, Receiver, Rule, TAG, vni_halves,
 };
 pub(crate) use sandbox::whole;
 pub use sandbox::{Backends, Sandbox, Vip, hops, one_of, sandbox};
@@ -254,6 +252,7 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 | Match::VxlanFrom(_)
                 | Match::Tag
                 | Match::Tagged
+                | Match::Unmarked
                 | Match::FromHere
                 | Match::AskedAt(_)
                 | Match::SentBy(_)

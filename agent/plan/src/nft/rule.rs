@@ -161,8 +161,6 @@ pub enum Hook {
     NatOutput,
     /// `type nat hook postrouting priority srcnat`
     NatPostrouting,
-    /// `type nat hook postrouting priority srcnat + 10`: only for new connections that no earlier chain has translated.
-    LateNatPostrouting,
     /// `type filter hook input priority filter`
     FilterInput,
     /// `type filter hook forward priority filter`
@@ -250,6 +248,8 @@ pub enum Match {
     /// Always matches, and tags the packet ([`TAG`]).
     Tag,
     Tagged,
+    /// No program has marked the packet.
+    Unmarked,
     /// A process has sent the packet. This includes what the kernel has encapsulated for a process of this namespace.
     FromProcess,
     /// The packet's priority is this traffic class, `MAJOR:0`.
@@ -280,6 +280,12 @@ pub enum Match {
     Among(End, BTreeSet<IpNet>),
     /// Like [`Match::Among`], but each subnet comes with a port of the server.
     AmongAt(End, Protocol, BTreeSet<(IpNet, u16)>),
+}
+
+/// Bytes 12 to 15 of a VXLAN datagram, as two numbers: 3 bytes of the VNI, and a zero byte (RFC 7348 §5).
+pub fn vni_halves(vni: Vni) -> [u16; 2] {
+    let [_, a, b, c] = vni.get().to_be_bytes();
+    [[a, b], [c, 0]].map(u16::from_be_bytes)
 }
 
 /// An end of a tracked connection. The server is the one that answers, after any translation.

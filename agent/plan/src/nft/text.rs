@@ -10,7 +10,7 @@ use std::{
 
 use super::rule::{
     Action, Addresses, Chain, DROPS_BYTES, DROPS_GROUP, End, Entry, Family, Hook, IDLE_POLICY, Interface, Key, Map,
-    Match, Protocol, RETURN_PORTS, Receiver, Rule, TAG,
+    Match, Protocol, RETURN_PORTS, Receiver, Rule, TAG, vni_halves,
 };
 use crate::{ip::Ip, mesh::INGRESS_BITS, shared::Shared};
 
@@ -61,7 +61,6 @@ impl fmt::Display for Hook {
             Hook::FilterInput => "type filter hook input priority filter",
             Hook::FilterForward => "type filter hook forward priority filter",
             Hook::FilterOutput => "type filter hook output priority filter",
-            Hook::LateNatPostrouting => "type nat hook postrouting priority 110",
             Hook::AfterNatPrerouting => "type filter hook prerouting priority -99",
             Hook::LatePrerouting => "type filter hook prerouting priority 150",
             Hook::AfterNatOutput => "type filter hook output priority -99",
@@ -145,14 +144,17 @@ impl fmt::Display for Match {
             Match::RouterAdvertisement => f.write_str("icmpv6 type nd-router-advert"),
             Match::Redirect => f.write_str("icmpv6 type nd-redirect"),
             Match::FindsNeighbours => f.write_str("icmpv6 type { nd-neighbor-solicit, nd-neighbor-advert }"),
-            // After UDP's header of 8 bytes come 4 bytes of flags, 3 of the VNI, and a zero byte (RFC 7348 §5).
             Match::VxlanFrom(peers) => {
-                let one = |(ip, vni): &(IpAddr, Vni)| format!("{ip} . {:#x}", vni.get() << 8);
+                let one = |(ip, vni): &(IpAddr, Vni)| {
+                    let [high, low] = vni_halves(*vni);
+                    format!("{ip} . {high} . {low}")
+                };
                 let ip = family(peers.iter().map(|(ip, _)| ip));
-                write!(f, "{ip} saddr . @th,96,32 {{ {} }}", join(peers.iter(), one))
+                write!(f, "{ip} saddr . @th,96,16 . @th,112,16 {{ {} }}", join(peers.iter(), one))
             }
             Match::Tag => write!(f, "{}", Action::Tag),
             Match::Tagged => write!(f, "meta mark & {TAG:#010x} == {TAG:#010x}"),
+            Match::Unmarked => f.write_str("meta mark 0x00000000"),
             Match::Class(major) => write!(f, "meta priority {major:x}:0"),
             // nft cannot ask whether a packet has an owner. But a packet without one matches no comparison, and
             // (uid_t)-1 is no user.

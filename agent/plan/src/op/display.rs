@@ -7,7 +7,7 @@ use crate::{
     names,
     nft::{self, Edit, Flow, Ip},
     ns::Ns,
-    routing::{ARRIVES, BARRIER_METRIC, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE},
+    routing::{ARRIVES, BARRIER_METRIC, Lookups, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE},
     world::{Firewall, Peer},
 };
 
@@ -137,9 +137,20 @@ impl fmt::Display for Op {
                     Routing::Unreachable(to) => {
                         write!(f, "ip -n {ns} route {verb} unreachable {to} metric {BARRIER_METRIC}")
                     }
-                    Routing::Confining(ip, priority) => {
-                        let to = crate::mesh::block(ip, false);
-                        write!(f, "{} {priority} to {to} fwmark 0/{RETURNS:#x} table main", rule(ip))
+                    Routing::Confining(to, lookups, priority) => {
+                        let selector = match lookups {
+                            Lookups::All => format!("fwmark 0/{RETURNS:#x}"),
+                            Lookups::Local => format!("iif lo fwmark 0/{RETURNS:#x}"),
+                            Lookups::Marked => format!("fwmark {ARRIVES:#x}/{:#x}", ARRIVES | RETURNS),
+                        };
+                        let suppress = if to.addr().is_ipv4() { " suppress_prefixlength 0" } else { "" };
+                        write!(f, "{} {priority} to {to} {selector} table main{suppress}", rule(routing.ip()))
+                    }
+                    Routing::Hiding(to, priority) => {
+                        write!(f, "{} {priority} to {to} fwmark 0/0xffffffff blackhole", rule(Ip::V4))
+                    }
+                    Routing::Holding(ref from, priority) => {
+                        write!(f, "{} {priority} iif {from} fwmark 0/0xffffffff blackhole", rule(Ip::V6))
                     }
                     Routing::Gateway(via) => {
                         write!(f, "ip -n {ns} route {verb} default via {via} dev {link} table {TABLE}")

@@ -15,6 +15,8 @@ use crate::ip::Ip;
 
 /// The kernel's own rule for local addresses has the priority 0, and Shoal needs two after it.
 const EARLIEST: u32 = 1;
+/// The priorities and tables of the kernel's other two rules.
+const KERNEL_RULES: [(u32, u32); 2] = [(32_766, 254), (32_767, 253)];
 const MARK_SHIFT: u32 = SOURCE_TABLE.trailing_zeros();
 const SOURCE_TABLES_MAX: u32 = SOURCE_TABLE >> MARK_SHIFT;
 
@@ -49,6 +51,8 @@ pub struct OtherRouting {
     /// The priority of Shoal's first rule. The second has the next one.
     pub priority: u32,
     pub source_tables: Vec<SourceTable>,
+    /// Whether another program has a rule, which may lead away from the main table.
+    pub has_rules: bool,
     /// Why some published ports cannot work, if that follows from the rules alone.
     obstacle: Option<String>,
 }
@@ -88,7 +92,8 @@ impl OtherRouting {
         let source_tables = (1..=SOURCE_TABLES_MAX).zip(tables).map(|(number, (table, (priority, sources)))| {
             SourceTable { sources, mark: number << MARK_SHIFT, priority, table }
         });
-        Self { priority, source_tables: source_tables.collect(), obstacle: earlier.or(surplus) }
+        let has_rules = rules.iter().any(|rule| !KERNEL_RULES.contains(&(rule.priority, rule.table)));
+        Self { priority, source_tables: source_tables.collect(), has_rules, obstacle: earlier.or(surplus) }
     }
 
     /// The rules that lead marked answers to the source tables.
@@ -136,7 +141,8 @@ mod tests {
             assert_eq!(routing.condition(&BTreeMap::new()).is_none(), is_ahead, "{first}");
             assert_eq!(is_ahead, first > 2);
         }
-        assert_eq!(OtherRouting::of(&[rule(5210, Selects::Some, 254)]), OtherRouting::default());
+        assert_eq!(OtherRouting::of(&[rule(32_766, Selects::All, 254)]), OtherRouting::default());
+        assert_eq!(OtherRouting::of(&[rule(5210, Selects::Some, 254)]).priority, Routing::ARRIVING);
         assert_eq!(OtherRouting::of(&[rule(1, Selects::Some, 9)]).condition(&BTreeMap::new()), None);
     }
 

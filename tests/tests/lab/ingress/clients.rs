@@ -110,7 +110,7 @@ fn a_client_keeps_its_address_through_every_host() -> anyhow::Result<()> {
             ensure!((sent > 0) == (network == "clear"), "{sent} packets in clear on {network}");
 
             // What others delete comes back, and the task's host needs no way of its own to the client.
-            let damage = "ip rule del priority 74; ip route del 203.0.113.0/24; ip route del default";
+            let damage = "ip rule del priority 74 table 7368; ip route del 203.0.113.0/24; ip route del default";
             lab.exec("w4", ["sh", "-ec", damage])?.success()?;
             lab.exec("w1", ["ip", "link", "del", "shxfff"])?.success()?;
             sees_the_client(lab, "172.31.0.101", "tcp", 100)?;

@@ -1,4 +1,4 @@
-//! Reloads of the hosts' firewalls, under load: nothing leaves in clear, and no connection is reset.
+//! Reloads of the hosts' firewalls, under load: nothing leaves in clear, and a saved rule set can be loaded.
 
 use anyhow::ensure;
 use shoal_tests::{Lab, Shape, eventually, in_lab};
@@ -15,13 +15,20 @@ ip address add 203.0.113.1/24 dev far; ip address add 2001:db8:c::1/64 dev far n
 ip -n client link set eth0 up
 ip -n client address add 203.0.113.7/24 dev eth0; ip -n client address add 2001:db8:c::7/64 dev eth0 nodad";
 
-/// Sends back what it gets.
+/// Sends back what it gets. At port 8, it sends canaries unasked, so that a host without rules has answers to leak.
 const ECHO: &str = r#"use IO::Socket::IP; $SIG{CHLD} = "IGNORE";
+if (fork) {
+    my $u = IO::Socket::IP->new(LocalHost => "::", LocalPort => 8, V6Only => 0, Proto => "udp", Blocking => 0) or die $@;
+    for (my %to;; select undef, undef, undef, 0.005) {
+        $to{$_} = 1 for $u->recv(my $asked, 9) // ();
+        send $u, "CANARY", 0, $_ for keys %to;
+    }
+}
 my $s = IO::Socket::IP->new(LocalHost => "::", LocalPort => 7, V6Only => 0, Listen => 512) or die $@;
 while (my $c = $s->accept) { next if fork; syswrite $c, $_ while sysread $c, $_, 65536; exit }"#;
 
 /// Arguments: an address, and a directory. Until `stop` exists there, one connection carries canaries both ways, and others come
-/// and go. Only the first must not fail, because a host without rules knows no ports.
+/// and go. At a reload without our tables, they may fail.
 const LOAD: &str = r#"import os, socket, sys, threading, time
 to, directory = sys.argv[1:]
 def echo(s):
@@ -39,6 +46,10 @@ def brief():
         time.sleep(0.05)
 threading.Thread(target=brief, daemon=True).start()
 try:
+    with socket.socket(socket.AF_INET6 if ":" in to else socket.AF_INET, socket.SOCK_DGRAM) as u:
+        u.settimeout(10)
+        u.sendto(b"go", (to, 7008))
+        u.recv(9)
     s = socket.create_connection((to, 7000), 10)
     echo(s)
     open(f"{directory}/{to}.began", "w").close()
@@ -53,6 +64,10 @@ with open(f"{directory}/{to}.ended", "w") as file: print(result, file=file)"#;
 /// Debian's `/etc/nftables.conf`.
 const RELOAD: &str = "nft 'flush ruleset; table inet filter { chain input { type filter hook input priority filter; }
     chain forward { type filter hook forward priority filter; }; chain output { type filter hook output priority filter; }; }'";
+
+/// What Debian's `systemctl reload nftables` does with a rule set that was saved.
+const SAVE: &str = "{ echo flush ruleset; nft list ruleset; } >/run/saved";
+const LOAD_SAVED: &str = "nft -f /run/saved";
 
 /// Records all but WireGuard, whose first byte is at most 4.
 const CAPTURE: &str = "tcpdump -Z root -U --immediate-mode -ni eth0 -w /run/capture 'not (udp port 4789 and udp[8] <= 4)' >/run/tcpdump 2>&1 &";
@@ -93,12 +108,12 @@ fn nothing_has_leaked(lab: &Lab, host: &str) -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_reload_of_the_firewall_leaks_nothing_and_resets_nothing() -> anyhow::Result<()> {
+fn a_reload_of_the_firewall_leaks_nothing_and_a_saved_one_loads() -> anyhow::Result<()> {
     let reloads: u32 = env::var("SHOAL_TEST_RELOADS").map_or(Ok(3), |n| n.parse())?;
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         lab.import("page")?;
         let create = "shoal network create -d overlay --ipv6 sealed
-            shoal service create --name echo --network sealed -p 7000:7 -p 8080:80 --constraint node.hostname==w1 \
+            shoal service create --name echo --network sealed -p 7000:7 -p 7008:8/udp -p 8080:80 --constraint node.hostname==w1 \
                 --update-monitor 0s page serve";
         sh(lab, "m1", &format!("{CLIENT}; {create}"))?;
         let task = sh(lab, "m1", "shoal service ps -q --no-trunc echo")?;
@@ -109,26 +124,33 @@ fn a_reload_of_the_firewall_leaks_nothing_and_resets_nothing() -> anyhow::Result
             sh(lab, host, &format!("ip -6 route replace default via fd5a:10ab::1; {CAPTURE}"))?;
             soon(lab, host, "grep -q listening /run/tcpdump")?;
         }
-        let check = |broken: Option<String>| {
-            HOSTS.into_iter().try_for_each(|host| nothing_has_leaked(lab, host))?;
-            ensure!(broken.is_none(), "connections were lost: {}", broken.unwrap_or_default());
-            Ok(())
-        };
-        let reload = || HOSTS.into_iter().try_for_each(|host| sh(lab, host, RELOAD).map(drop));
+        let check = || HOSTS.into_iter().try_for_each(|host| nothing_has_leaked(lab, host));
+        let on_all = |script: &str| HOSTS.into_iter().try_for_each(|host| sh(lab, host, script).map(drop));
 
-        check(under_load(lab, || {
+        let broken = under_load(lab, || {
+            on_all(SAVE)?;
+            on_all(&format!("unshare -n {LOAD_SAVED}"))?;
+            (0..reloads).try_for_each(|_| on_all(LOAD_SAVED))?;
+            soon(lab, "w1", "ip rule del priority 74 table 7368")?;
+            soon(lab, "w1", "ip rule | grep '^74:.*lookup 7368'").map(drop)
+        })?;
+        check()?;
+        ensure!(broken.is_none(), "connections were lost: {}", broken.unwrap_or_default());
+
+        under_load(lab, || {
             for _ in 0..reloads {
-                reload()?;
+                on_all(RELOAD)?;
                 HOSTS.into_iter().try_for_each(|host| is_repaired(lab, host))?;
             }
-            soon(lab, "w1", "ip rule del priority 74")?;
-            soon(lab, "w1", "ip rule | grep ^74:").map(drop)
-        })?)?;
+            Ok(())
+        })?;
+        check()?;
 
-        check(under_load(lab, || {
+        under_load(lab, || {
             lab.lab(["kill", "m1", "w1"])?.success()?;
-            (0..reloads).try_for_each(|_| reload())
-        })?)?;
+            (0..reloads).try_for_each(|_| on_all(RELOAD))
+        })?;
+        check()?;
 
         // No route of a link covers these addresses.
         sh(lab, "m1", "ip link del shxfff")?;
@@ -137,6 +159,6 @@ fn a_reload_of_the_firewall_leaks_nothing_and_resets_nothing() -> anyhow::Result
         {
             sh(lab, host, &format!("! bash -c 'echo CANARY >/dev/udp/{to}/9'"))?;
         }
-        check(None)
+        check()
     })
 }

@@ -24,6 +24,9 @@ nft "table inet strict { chain pre { type filter hook prerouting priority 10
 const VPN: &str = "for v in -4 -6; do ip $v route add blackhole default table 51820
 ip $v rule add not fwmark 51820 table 51820; ip $v rule add table main suppress_prefixlength 0; done";
 
+/// The rule of a Tailscale exit node, whose table has only a default route.
+const EXIT_NODE: &str = "ip route add default via 172.31.0.102 table 52; ip rule add priority 5270 lookup 52";
+
 /// A second link with a table of its own. The client 198.51.100.7 is behind it, and only that table leads there.
 const SECOND_LINK: &str = "ip netns add far; ip link add eth1 type veth peer name eth0 netns far
 ip address add 192.0.2.13/24 dev eth1; ip link set eth1 up
@@ -117,12 +120,31 @@ fn answers_leave_over_the_link_that_was_asked(lab: &Lab) -> anyhow::Result<()> {
     doctor(lab, "RoutingBlocks", false)
 }
 
+/// As `wakeonlan` sends it, from a socket that is bound to no link.
+fn the_host_can_broadcast(lab: &Lab) -> anyhow::Result<()> {
+    let send = "from socket import *; s = socket(AF_INET, SOCK_DGRAM); s.setsockopt(SOL_SOCKET, SO_BROADCAST, 1)
+s.sendto(bytes(1), (\"255.255.255.255\", 9))";
+    on_both(lab, &format!("ip route | grep -q blackhole; python3 -c '{send}'"))
+}
+
+fn containers_are_answered_beside_an_exit_node(lab: &Lab) -> anyhow::Result<()> {
+    sh(lab, "w2", "python3 -m http.server -d /run 98 >/dev/null 2>&1 &")?;
+    on_both(lab, EXIT_NODE)?;
+    let fetch = "timeout 3 wget -qO- http://172.31.0.102:98/";
+    soon(lab, "m1", &format!("shoal run --rm page {fetch}"))?;
+    soon(lab, "m1", &format!("shoal exec web.1 {fetch}"))?;
+    on_both(lab, "ip rule del priority 5270")?;
+    soon(lab, "m1", "! ip rule | grep 172.17")
+}
+
 #[test]
 fn ports_answer_beside_filters_vpns_and_tables_of_others() -> anyhow::Result<()> {
     with_a_service(|lab| {
+        the_host_can_broadcast(lab)?;
         a_ban_by_port_holds_on_each_host(lab)?;
         doctor_notes_a_denied_port_that_is_open(lab)?;
         no_packet_leaves_with_the_address_of_a_container(lab)?;
+        containers_are_answered_beside_an_exit_node(lab)?;
         on_both(lab, STRICT)?;
         all_answer(lab)?;
         a_client_in_the_subnet_of_the_overlay_is_answered(lab)?;

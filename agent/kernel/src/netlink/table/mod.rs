@@ -59,17 +59,6 @@ pub(crate) fn replace(family: u8, name: &str, made: Option<&[Shared<Chain>]>) ->
     messages
 }
 
-/// Creates a table that belongs to the socket which sends this. It has no maps.
-pub(crate) fn owned(family: u8, name: &str, chains: &[Shared<Chain>]) -> Vec<Vec<u8>> {
-    const NFT_TABLE_F_OWNER: u32 = 2;
-    let table = Table { family, name };
-    let mut messages =
-        vec![batch(BATCH_BEGIN), table.message(NEW_TABLE, NLM_F_CREATE, |b| number(b, 2, NFT_TABLE_F_OWNER))];
-    table.edit(&nft::edits(&[], chains), 0, &mut messages);
-    messages.push(batch(BATCH_END));
-    messages
-}
-
 /// Removes these chains from the table, and adds others.
 pub(crate) fn change(family: u8, name: &str, gone: &[Shared<Chain>], come: &[Shared<Chain>]) -> Vec<Vec<u8>> {
     let mut messages = vec![batch(BATCH_BEGIN)];
@@ -162,7 +151,6 @@ impl Table<'_> {
                 Hook::FilterOutput => ("filter", 3, 0),
                 Hook::NatOutput => ("nat", 3, -100),
                 Hook::NatPostrouting => ("nat", 4, 100),
-                Hook::LateNatPostrouting => ("nat", 4, 110),
                 Hook::AfterNatPrerouting => ("filter", 0, -99),
                 Hook::LatePrerouting => ("filter", 0, 150),
                 Hook::AfterNatOutput => ("filter", 3, -99),

@@ -3,6 +3,7 @@
 use shoal_common::Vni;
 use shoal_plan::nft::{
     Action, DROPS_BYTES, DROPS_GROUP, End, IDLE_POLICY, Ip, Map, Match, Protocol, RETURN_PORTS, Receiver, TAG,
+    vni_halves,
 };
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
@@ -15,8 +16,8 @@ use super::{
     },
     number, push,
     set::{
-        Element, IFNAME_BYTES, NFT_GOTO, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_IPV4, TYPE_PORT, TYPE_PROTOCOL,
-        Value, bytes_of, padded, verdict,
+        Element, IFNAME_BYTES, NFT_GOTO, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_PORT, TYPE_PROTOCOL, Value,
+        bytes_of, padded, verdict,
     },
     string,
 };
@@ -191,16 +192,17 @@ impl Expressions<'_> {
                 let family = family(peers.iter().map(|(ip, _)| *ip));
                 self.of_family(family);
                 self.payload(1, family.source, family.bytes, REG_1);
-                self.payload(2, 12, 4, family.second);
+                self.payload(2, 12, 2, family.second);
+                self.payload(2, 14, 2, REG32_01 + family.bytes / 4);
                 let one = |(ip, vni): &(IpAddr, Vni)| {
-                    let key = [bytes_of(*ip), (vni.get() << 8).to_be_bytes().to_vec()].concat();
-                    Element { key, value: None }
+                    let [high, low] = vni_halves(*vni).map(port_bytes);
+                    Element { key: [bytes_of(*ip), high, low].concat(), value: None }
                 };
                 let set = Set {
-                    // The VNI is declared as an address: an integer has no length of its own, and nft 1.0.6 crashes
-                    // when it lists one.
-                    key_type: family.type_ << TYPE_BITS | TYPE_IPV4,
-                    key_bytes: family.bytes + 4,
+                    // The halves are declared as ports, which nft lists as numbers and can load again. An integer has no
+                    // length of its own, and nft 1.0.6 crashes when it lists one.
+                    key_type: (family.type_ << TYPE_BITS | TYPE_PORT) << TYPE_BITS | TYPE_PORT,
+                    key_bytes: family.bytes + 8,
                     value: None,
                     elements: peers.iter().map(one).collect(),
                 };
@@ -211,6 +213,10 @@ impl Expressions<'_> {
                 self.meta(NFT_META_MARK, REG_1);
                 self.masked(&TAG.to_ne_bytes());
                 self.compare(true, &TAG.to_ne_bytes());
+            }
+            Match::Unmarked => {
+                self.meta(NFT_META_MARK, REG_1);
+                self.compare(true, &[0; 4]);
             }
             Match::Class(major) => {
                 self.meta(NFT_META_PRIORITY, REG_1);
