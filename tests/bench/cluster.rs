@@ -38,7 +38,7 @@ impl<'a> Cluster<'a> {
 
     /// The token for workers.
     pub(crate) fn join_token(&self) -> anyhow::Result<String> {
-        let request = pb::GetJoinTokenRequest { role: pb::Role::Worker.into(), rotate: false };
+        let request = pb::GetJoinTokenRequest { role: pb::Role::Worker.into(), rotate: false, ttl_ms: None };
         Ok(self.answer(self.control.clone().get_join_token(request))?.token)
     }
 

@@ -3,6 +3,7 @@
 use serde::Serialize;
 use shoal_client::Client;
 use shoal_common::{NodeId, node::Role};
+use shoal_docker::text::rfc3339;
 use shoal_flags::args::{
     Format,
     cluster::{Init, Join, JoinToken, Leave, UnlockKey, Update},
@@ -63,7 +64,8 @@ pub(super) fn invite(r: &pb::InitReply) -> Result<(), Failure> {
     out::warnings(&r.warnings);
     out::line(format!(
         "\nTo add a worker, run on another host:\n\n    shoal join --token {} {addr}\n\n\
-         To add a manager, run on another host:\n\n    shoal join --token {} {addr}\n",
+         To add a manager, run on another host:\n\n    shoal join --token {} {addr}\n\n\
+         'shoal join-token' prints new tokens when these have expired.\n",
         r.worker_token,
         r.manager_token,
         addr = r.manager_addr,
@@ -120,16 +122,24 @@ pub(super) async fn warn_of_two_managers(client: &Client) {
 }
 
 pub(super) async fn join_token(client: &Client, a: &JoinToken) -> Result<(), Failure> {
-    let request = pb::GetJoinTokenRequest { role: pb::Role::from(a.role).into(), rotate: a.rotate };
+    let ttl_ms = a.ttl.map(|ttl| u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX));
+    let request = pb::GetJoinTokenRequest { role: pb::Role::from(a.role).into(), rotate: a.rotate, ttl_ms };
     let r = client.control().get_join_token(request).await?.into_inner();
+    if ttl_ms.is_some_and(|ttl| ttl > 0) && r.expires_ms == 0 {
+        return Err(Failure::new(Exit::Conflict, "this manager's tokens do not expire: upgrade all hosts first"));
+    }
     if a.quiet {
         return out::line(r.token);
     }
     if a.rotate {
-        out::line(format!("The {} token was rotated. The old token is no longer valid.\n", a.role))?;
+        out::line(format!("The {} token was rotated. Earlier tokens are no longer valid.\n", a.role))?;
     }
+    let until = match r.expires_ms {
+        0 => String::new(),
+        end => format!(" before {}", rfc3339(end)),
+    };
     out::line(format!(
-        "To add a {}, run on another host:\n\n    shoal join --token {} {}\n",
+        "To add a {}, run on another host{until}:\n\n    shoal join --token {} {}\n",
         a.role, r.token, r.manager_addr
     ))
 }

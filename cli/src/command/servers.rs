@@ -40,8 +40,11 @@ pub(super) async fn create(daemon: &Connection, a: &Create) -> Result<ExitCode, 
 pub(super) async fn add(daemon: &Connection, a: &Add) -> Result<(), Failure> {
     let client = &daemon.client().await?;
     // A caller without the right to add hosts is refused before a server is touched.
-    let request =
-        shoal_proto::pb::GetJoinTokenRequest { role: shoal_proto::pb::Role::from(a.role).into(), rotate: false };
+    let request = shoal_proto::pb::GetJoinTokenRequest {
+        role: shoal_proto::pb::Role::from(a.role).into(),
+        rotate: false,
+        ttl_ms: None,
+    };
     client.control().get_join_token(request).await?;
     servers::add(client, examine(&a.servers).await?, a.role, a.servers.subnet, ATTENDED).await?;
     daemon.learn_managers(client).await;

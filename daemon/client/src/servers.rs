@@ -248,7 +248,7 @@ async fn joining_addresses(
     advice: &str,
     attendance: Attendance,
 ) -> Result<Vec<Option<IpAddr>>, Error> {
-    let request = pb::GetJoinTokenRequest { role: pb::Role::Worker.into(), rotate: false };
+    let request = pb::GetJoinTokenRequest { role: pb::Role::Worker.into(), rotate: false, ttl_ms: None };
     let manager = client.control().get_join_token(request).await?.into_inner().manager_addr;
     let manager = manager.parse().map_err(|_| Status::internal(format!("the manager's address is {manager:?}")))?;
     let joining = Vec::from_iter(servers.iter().filter(|server| server.member.is_none()));
@@ -338,8 +338,8 @@ async fn join(
         return Err(server.refused("is in another cluster: run 'shoal leave' there"));
     }
     if id == 0 {
-        let request = pb::GetJoinTokenRequest { role: pb::Role::from(role).into(), rotate: false };
-        let pb::GetJoinTokenReply { token, manager_addr } =
+        let request = pb::GetJoinTokenRequest { role: pb::Role::from(role).into(), rotate: false, ttl_ms: None };
+        let pb::GetJoinTokenReply { token, manager_addr, .. } =
             client.control().get_join_token(request).await?.into_inner();
         let request =
             pb::JoinClusterRequest { token, remote: manager_addr, advertise_addr: text(address), ..Default::default() };

@@ -1,13 +1,14 @@
 //! The cluster as a whole, and its join tokens.
 
 use data_encoding::HEXLOWER;
-use shoal_common::{Invalid, UnlockKey, node::Role, proxy::ProxySettings};
+use shoal_common::{Invalid, Level, Timestamp, UnlockKey, node::Role, proxy::ProxySettings};
 use shoal_proto::{convert::enumerated, pb};
-use shoal_rt::{JoinToken, token::CaDigest};
+use shoal_rt::{JoinToken, clock, token::CaDigest};
 use shoal_state::{
     CaStep, ClusterSettings, Command, Node, Rejection, RouteChange, State,
     command::{Hook, NotifyChange},
 };
+use std::time::Duration;
 
 use super::{
     caller::Caller,
@@ -149,6 +150,8 @@ pub(super) async fn join_token(
     asked: pb::GetJoinTokenRequest,
 ) -> Result<pb::GetJoinTokenReply, Refusal> {
     let role = enumerated::<pb::Role, Role>("role", asked.role)?;
+    let level = manager.consensus.read().await?.level;
+    let end = token_end(level, asked.ttl_ms.map(Duration::from_millis), clock::now())?;
     if asked.rotate {
         let secret = JoinToken::new_secret();
         write(manager, caller, new_request(), Command::RotateJoinToken { role, secret }).await?;
@@ -156,14 +159,30 @@ pub(super) async fn join_token(
     let state = manager.consensus.read().await?;
     let settings = settings(&state)?;
     let secret = match role {
-        Role::Worker => settings.worker_join_secret.clone(),
-        Role::Manager => settings.manager_join_secret.clone(),
+        Role::Worker => &settings.worker_join_secret,
+        Role::Manager => &settings.manager_join_secret,
     };
     let this = find::node(&state, &manager.node.to_string())?;
+    let token = JoinToken::issue(pinned_ca(&state)?, secret, end);
     Ok(pb::GetJoinTokenReply {
-        token: JoinToken { ca: pinned_ca(&state)?, secret }.to_string(),
+        token: token.to_string(),
         manager_addr: this.description.control_addr.to_string(),
+        expires_ms: token.end().map_or(0, |end| end.0),
     })
+}
+
+/// When a new join token ends. The hosts of release 0.4 know no tokens that do.
+fn token_end(level: Level, ttl: Option<Duration>, now: Timestamp) -> Result<Option<Timestamp>, Invalid> {
+    const TTL_MAX: Duration = Duration::from_hours(10 * 365 * 24);
+    match ttl {
+        None => Ok((level >= Level::V0_5).then(|| JoinToken::default_end(now))),
+        Some(Duration::ZERO) => Ok(None),
+        Some(ttl) if ttl > TTL_MAX => Err(Invalid::new("ttl", format!("{ttl:?}"), "at most ten years, or 0 for ever")),
+        Some(ttl) if level < Level::V0_5 => {
+            Err(Invalid::because("ttl", format!("{ttl:?}"), "tokens expire only once all hosts run release 0.5"))
+        }
+        Some(ttl) => Ok(Some(now + ttl)),
+    }
 }
 
 pub(super) async fn rotate_ca(

@@ -1,10 +1,10 @@
 //! Issues the first certificate of a host, and renews certificates.
 
 use parking_lot::Mutex;
-use sha2::{Digest, Sha256};
 use shoal_common::{
     LogIndex, NodeId,
     node::{Availability, Liveness, NodeDescription, Role},
+    user::{Actor, Origin, Principal},
 };
 use shoal_proto::{
     convert::{enumerated_unless_unspecified, trust_message},
@@ -14,7 +14,7 @@ use shoal_proto::{
     },
 };
 use shoal_raft::Leadership;
-use shoal_rt::{Boxed, Buckets, Peer, Rate, clock};
+use shoal_rt::{Boxed, Buckets, Peer, Rate, clock, token};
 use shoal_state::{CaStep, Cluster, Command, Reply, State};
 use std::{
     net::{IpAddr, SocketAddr},
@@ -24,7 +24,7 @@ use tokio::net::TcpStream;
 use tonic::{Request, Response, Status};
 
 use super::{Ca, addresses as claims};
-use crate::{Manager, ManagerHandle, ca, peer, propose::propose_once, refused, removed};
+use crate::{Manager, ManagerHandle, audit, ca, peer, propose::propose_once, refused, removed};
 
 /// How many wrong secrets an address may send before it has to wait. A secret has 128 bits, so this only protects the
 /// log and the managers' time. A caller with the right secret never waits.
@@ -87,6 +87,12 @@ impl CertificateAuthority for Authority {
         let from = peer::address(&request)?;
         let r = request.into_inner();
         self.role(&manager, from.ip(), &r.secret).await?;
+        if token::end_of(&r.secret).is_some_and(|end| end <= clock::now()) {
+            tracing::warn!(%from, "a join is refused: its token has expired");
+            return Err(Status::unauthenticated(
+                "the join token has expired: get a new one from 'shoal join-token' on a manager, where --ttl makes it last longer",
+            ));
+        }
         let Some(description) = r.description else {
             let state = manager.consensus.state().borrow().clone();
             let own = state.nodes.get(&manager.node).map(|own| own.description.control_addr.to_string());
@@ -117,6 +123,10 @@ impl CertificateAuthority for Authority {
         let Reply::Node(node) = propose_once(&manager, command).await? else {
             return Err(Status::internal("the registration of the host did not return a node"));
         };
+        // No host gets a certificate without this record.
+        let origin = Origin::Address(from.ip().to_canonical());
+        let by = Actor { principal: Principal::Stranger, node: manager.node, origin };
+        audit::note(&manager, by, "Join", format!("{hostname} {role}"), None).await?;
         if let Some(wanted) = availability.filter(|a| *a != Availability::Active) {
             let command = Command::set_availability(node, wanted);
             propose_once(&manager, command).await?;
@@ -199,10 +209,8 @@ fn cluster(state: &State) -> Result<&Cluster, Status> {
     state.cluster.as_deref().ok_or_else(|| Status::unavailable("this manager does not know its cluster yet"))
 }
 
-/// Compares digests, so that the duration reveals nothing about the secret.
 fn role_of(secret: &str, cluster: &Cluster) -> Option<Role> {
-    let given = Sha256::digest(secret.as_bytes());
-    let is = |known: &str| given == Sha256::digest(known.as_bytes());
+    let is = |known: &str| token::is_issued_for(secret, known);
     if is(&cluster.settings.worker_join_secret) {
         Some(Role::Worker)
     } else if is(&cluster.settings.manager_join_secret) {

@@ -119,6 +119,14 @@ fn a_join_with_a_wrong_token_or_address_is_refused() -> anyhow::Result<()> {
         ensure!(join(&token, "no-such-host.invalid")?.failure(NO_MANAGER)?.contains("HOST:PORT"), "no such host");
         ensure!(lab.shoal("w1", ["info"])?.success()?.contains("inactive"), "it joined something");
 
+        let brief = lab.shoal("m1", ["join-token", "-q", "--ttl", "1ms", "worker"])?.success()?.trim().to_owned();
+        let end: u64 = brief.rsplit('-').next().unwrap_or_default().parse()?;
+        eventually("the token ends", Duration::from_secs(10), || {
+            ensure!(std::time::UNIX_EPOCH.elapsed()?.as_secs() >= end);
+            Ok(())
+        })?;
+        ensure!(join(&brief, "172.31.0.11:2377")?.failure(NOT_ALLOWED)?.contains("--ttl"), "an expired token");
+
         // After a rotation, only the new token works.
         let fresh = lab.shoal("m1", ["join-token", "-q", "--rotate", "worker"])?.success()?.trim().to_owned();
         join(&token, "172.31.0.11:2377")?.failure(NOT_ALLOWED)?;

@@ -120,9 +120,13 @@ fn a_user_deploys_one_stack_and_sees_no_other(lab: &Lab, ci: &str) -> anyhow::Re
     has(remote(lab, "shoal exec shop_web.1 true")?.failure(8)?, "mounts:shop")?;
 
     let records = audit(lab, "m3")?;
-    for line in
-        ["ci DeployStack bank", "ana Exec shop_web.1 cat", "ana RemoveStack bank refused", "ana GetJoinToken refused"]
-    {
+    for line in [
+        "ci DeployStack bank",
+        "ana Exec shop_web.1 cat",
+        "ana RemoveStack bank refused",
+        "ana GetJoinToken refused",
+        "unknown Join w2 worker",
+    ] {
         ensure!(records.iter().filter(|record| *record == line).count() == 1, "{line}: {records:#?}");
     }
     let shown = root(lab, "m2", "audit")?;

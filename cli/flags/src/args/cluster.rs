@@ -237,9 +237,12 @@ pub struct Join {
 pub struct JoinToken {
     /// Role of the joining host: worker or manager
     pub role: Role,
-    /// Create a new token; the old one becomes invalid
+    /// End all earlier tokens of this role
     #[arg(long)]
     pub rotate: bool,
+    /// How long the token can be used; 0 is until a rotation (default: 24h)
+    #[arg(long, value_parser = shoal_common::parse::duration)]
+    pub ttl: Option<std::time::Duration>,
     /// Print only the token
     #[arg(short, long)]
     pub quiet: bool,

@@ -70,7 +70,7 @@ impl Engine {
             if query.is_set(key) {
                 self.client
                     .control()
-                    .get_join_token(pb::GetJoinTokenRequest { role: role.into(), rotate: true })
+                    .get_join_token(pb::GetJoinTokenRequest { role: role.into(), rotate: true, ttl_ms: None })
                     .await?;
             }
         }
@@ -93,7 +93,12 @@ impl Engine {
         if !self.writes {
             return Ok(HIDDEN_TOKEN.to_owned());
         }
-        match self.client.control().get_join_token(pb::GetJoinTokenRequest { role: role.into(), rotate: false }).await {
+        match self
+            .client
+            .control()
+            .get_join_token(pb::GetJoinTokenRequest { role: role.into(), rotate: false, ttl_ms: None })
+            .await
+        {
             Ok(reply) => Ok(reply.into_inner().token),
             Err(status) if status.code() == Code::PermissionDenied => Ok(HIDDEN_TOKEN.to_owned()),
             Err(status) => Err(status.into()),

@@ -192,7 +192,7 @@ async fn a_watch_reports_only_changes_of_its_service_until_that_is_removed() {
 async fn a_join_token_has_one_role_and_is_invalid_after_a_rotation() {
     let stage = Stage::set().await;
     let token = async |role: pb::Role, rotate| {
-        let request = pb::GetJoinTokenRequest { role: role.into(), rotate };
+        let request = pb::GetJoinTokenRequest { role: role.into(), rotate, ttl_ms: Some(0) };
         stage.control.get_join_token(Request::new(request)).await.map(|r| r.into_inner())
     };
     let worker = token(pb::Role::Worker, false).await.unwrap();
