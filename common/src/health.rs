@@ -7,6 +7,8 @@ use crate::{Invalid, route::RouteCheck};
 
 /// How the message of an unhealthy task begins. The output of its last check follows.
 pub const CHECK_FAILED: &str = "health check failed";
+/// What a starting task waits for. The output of its last check follows too.
+pub const CHECK_AWAITED: &str = "its first successful health check";
 
 /// The user's settings. Missing ones come from the image, and then from defaults (as in Docker).
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

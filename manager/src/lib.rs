@@ -10,6 +10,7 @@ pub mod audit;
 pub mod blobs;
 pub mod ca;
 pub mod checkpoint;
+mod contents;
 pub mod dispatcher;
 mod drain;
 #[cfg(test)]

@@ -8,7 +8,7 @@
 
 use shoal_common::{
     assignment::TaskAssignment,
-    health::{CHECK_FAILED, Health, HealthCheck, Probe},
+    health::{CHECK_AWAITED, CHECK_FAILED, Health, HealthCheck, Probe},
 };
 use shoal_runtime::Runtime;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -104,8 +104,8 @@ impl HealthMonitor {
     pub(crate) fn awaited(&self) -> String {
         match self.routes.as_ref().filter(|_| self.health == Health::Healthy) {
             Some(routes) => routes.why.clone(),
-            None if self.why.is_empty() => "its first successful health check".to_owned(),
-            None => format!("its first successful health check: {}", self.why),
+            None if self.why.is_empty() => CHECK_AWAITED.to_owned(),
+            None => format!("{CHECK_AWAITED}: {}", self.why),
         }
     }
 

@@ -1,9 +1,7 @@
 //! Serves Docker's API at the socket of each container that has one. The socket identifies the caller.
 
 mod forward;
-mod hide;
 
-use axum::middleware;
 use futures::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use shoal_client::Client;
 use shoal_common::{
@@ -76,10 +74,7 @@ async fn serve_one(
     let api = async {
         let client = Client::over(dial).await?;
         let owner = http::docker::Owner { id: socket.container.clone(), hostname: socket.hostname.clone() };
-        let router = match socket.access {
-            Access::Read => http::docker::router(client, false, owner).layer(middleware::map_response(hide::contents)),
-            Access::Write => http::docker::router(client, true, owner),
-        };
+        let router = http::docker::router(client, socket.access == Access::Write, owner);
         let uploads = if socket.access == Access::Write { http::Uploads::Taken } else { http::Uploads::Refused };
         http::serve("a container's clients of Docker's API", listener, router, uploads).await;
         Ok(())

@@ -23,14 +23,16 @@ pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Reads the first message, and leaves the body as it was.
 pub(super) async fn first_message(body: &mut Body) -> Result<Bytes, Status> {
+    first_message_within(body, FIRST_BYTES).await
+}
+
+async fn first_message_within(body: &mut Body, max_bytes: usize) -> Result<Bytes, Status> {
     let mut read = Vec::new();
     let end = loop {
         if let Some(&[compressed, a, b, c, d]) = read.first_chunk::<MESSAGE_HEAD>() {
             let length = u32::from_be_bytes([a, b, c, d]) as usize;
-            if compressed != 0 || length > FIRST_BYTES {
-                return Err(Status::invalid_argument(format!(
-                    "expected a plain message of at most {FIRST_BYTES} bytes"
-                )));
+            if compressed != 0 || length > max_bytes {
+                return Err(Status::invalid_argument(format!("expected a plain message of at most {max_bytes} bytes")));
             }
             if read.len() >= MESSAGE_HEAD + length {
                 break MESSAGE_HEAD + length;
@@ -45,12 +47,12 @@ pub(super) async fn first_message(body: &mut Body) -> Result<Bytes, Status> {
     Ok(read.slice(MESSAGE_HEAD..end))
 }
 
-/// Replaces the message of a body that has only one.
+/// Replaces the message of an answer that has only one. Its sender has limited its size.
 pub(super) async fn replace_first_message(
     body: &mut Body,
     replace: impl FnOnce(Bytes) -> Result<Vec<u8>, Status>,
 ) -> Result<(), Status> {
-    let message = replace(first_message(body).await?)?;
+    let message = replace(first_message_within(body, usize::MAX).await?)?;
     let length = u32::try_from(message.len()).map_err(|e| Status::internal(e.to_string()))?;
     // The first frame of the body holds all bytes that were read ahead.
     std::future::poll_fn(|cx| Pin::new(&mut *body).poll_frame(cx)).await;

@@ -3,6 +3,7 @@
 //! A certificate is valid for months, and says only what its node was when it was issued. So each call looks up the
 //! membership: on a manager in the state, on other hosts in the managers' last assignment. For users, see [`Gate`].
 
+mod answers;
 mod body;
 mod close;
 mod guard;

@@ -7,7 +7,7 @@ use shoal_proto::{Call, Needs, pb};
 use shoal_state::{Object, Rejection, Rights, State};
 use tonic::{Status, body::Body, codegen::http};
 
-use super::body::{first_message, replace_first_message};
+use super::body::first_message;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Named {
@@ -192,30 +192,6 @@ impl Named {
             Self::Volumes { names, .. } => names.join(" "),
         }
     }
-}
-
-/// Removes the volumes and containers of other stacks from a host's answer to `ListVolumes`.
-pub(super) async fn hide_volumes(answer: &mut Body, state: &State, rights: Rights<'_>) -> Result<(), Status> {
-    replace_first_message(answer, |bytes| {
-        let mut reply = pb::ListVolumesReply::decode(bytes).map_err(|e| Status::internal(e.to_string()))?;
-        reply.volumes.retain(|volume| rights.knows_of(Object::Volume(&volume.name)));
-        for volume in &mut reply.volumes {
-            // The name of a task begins with that of its service.
-            volume.users.retain(|user| rights.sees(state.object_of_service(user.split('.').next().unwrap_or(user))));
-        }
-        Ok(reply.encode_to_vec())
-    })
-    .await
-}
-
-/// Removes the copies of other stacks' uploads from a host's answer to `ListImages`.
-pub(super) async fn hide_images(answer: &mut Body, rights: Rights<'_>) -> Result<(), Status> {
-    replace_first_message(answer, |bytes| {
-        let mut reply = pb::ListImagesReply::decode(bytes).map_err(|e| Status::internal(e.to_string()))?;
-        reply.images.retain(|image| image.references.iter().all(|name| rights.knows_image(name)));
-        Ok(reply.encode_to_vec())
-    })
-    .await
 }
 
 #[cfg(test)]

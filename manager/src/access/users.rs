@@ -21,10 +21,11 @@ use tonic::{Code, Status, transport::server::UdsConnectInfo};
 use tracing::Instrument as _;
 
 use super::{
+    answers,
     body::{READ_TIMEOUT, too_slow, with_deadline},
-    named::{Named, hide_images, hide_volumes},
+    named::Named,
 };
-use crate::{Manager, ManagerHandle, audit, raise, refusal::Denial, refused};
+use crate::{Manager, ManagerHandle, audit, contents::Sight, raise, refusal::Denial, refused};
 
 /// The rate at which the refusals of one caller are recorded. Without a limit, a script in a loop would push all history
 /// out of the audit.
@@ -95,13 +96,14 @@ impl Gate {
     /// Removes from an answer what the user may not see, because a host lists all that it has.
     async fn narrow(&self, call: Call, principal: Principal, mut response: Response) -> Result<Response, Status> {
         let is_refusal = Status::from_header_map(response.headers()).is_some();
-        let lists_images = matches!(call, Call::LocalNodeListImages | Call::NodeDiskListImages);
-        if (lists_images || call == Call::NodeContainersListVolumes) && self.socket.is_none() && !is_refusal {
-            let state = self.handle.manager()?.consensus.state().borrow().clone();
-            match lists_images {
-                true => hide_images(response.body_mut(), state.rights(principal)).await?,
-                false => hide_volumes(response.body_mut(), &state, state.rights(principal)).await?,
-            }
+        let sees_all = Sight::of(principal, || false) == Sight::Contents;
+        if answers::concerns(call) && !sees_all && !is_refusal {
+            // A container's socket may be on a worker, and its rights depend on no state.
+            let state = match self.socket {
+                Some(_) => Arc::default(),
+                None => self.handle.manager()?.consensus.state().borrow().clone(),
+            };
+            answers::narrow(call, response.body_mut(), &state, principal).await?;
         }
         Ok(response)
     }

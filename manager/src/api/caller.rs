@@ -3,7 +3,7 @@
 use shoal_common::{
     NetworkId, NodeId, ServiceId,
     node::Role,
-    user::{Access, Actor, Origin, Principal, Right},
+    user::{Actor, Origin, Principal, Right},
 };
 use shoal_rt::Peer;
 use shoal_state::{HiddenNames, Network, Object, Rejection, Rights, Service, State};
@@ -15,7 +15,7 @@ use std::{
 use tonic::Request;
 
 use super::find;
-use crate::{Manager, access::Calling, refusal::Refusal};
+use crate::{Manager, access::Calling, contents::Sight, refusal::Refusal};
 
 /// Who makes a request: a user of this manager, or another host for its users.
 #[derive(Debug, Clone, Copy)]
@@ -68,12 +68,6 @@ impl Caller {
         CallerState { whole, principal: self.actor.principal, own: OnceLock::new(), hidden: OnceLock::new() }
     }
 
-    /// Whether the caller sees environments and the contents of configs. They may hold passwords, and containers that
-    /// read Docker's API often face the internet.
-    pub(crate) fn sees_contents(self) -> bool {
-        !matches!(self.actor.principal, Principal::Container(_, Access::Read))
-    }
-
     /// The host that the request names, or the caller's own.
     pub(crate) fn node(self, state: &State, named: &str) -> Result<NodeId, Refusal> {
         if named.is_empty() {
@@ -110,6 +104,10 @@ impl CallerState {
         self.whole.rights(self.principal)
     }
 
+    pub(crate) fn sight(&self, object: Object<'_>) -> Sight {
+        Sight::of(self.principal, || self.rights().has(Right::Deploy, object))
+    }
+
     /// The whole state, for what depends on all stacks, such as the scheduler's decisions. A sentence that comes from it
     /// must pass [`Self::redact`].
     pub(crate) fn whole(&self) -> &State {
@@ -118,6 +116,16 @@ impl CallerState {
 
     pub(crate) fn redact<'t>(&self, texts: impl IntoIterator<Item = &'t mut String>) {
         texts.into_iter().filter(|text| !text.is_empty()).for_each(|text| self.hidden().redact(text));
+    }
+
+    /// Like [`Self::redact`], for texts that may quote the health check of any service that the caller sees.
+    pub(crate) fn redact_quotes<'t>(&self, texts: impl IntoIterator<Item = &'t mut String>) {
+        let may_deploy = |service: &Service| self.rights().has(Right::Deploy, service.into());
+        let sight = Sight::of(self.principal, || self.services.values().all(may_deploy));
+        for text in texts {
+            sight.narrow_message(text);
+            self.redact([text]);
+        }
     }
 
     pub(crate) fn redact_rejection(&self, rejection: Rejection) -> Rejection {

@@ -14,7 +14,7 @@ use super::{
     certificates, find,
     write::{request, reused, write, write_on},
 };
-use crate::{Manager, refusal::Refusal};
+use crate::{Manager, contents::Sight, refusal::Refusal};
 
 pub(super) async fn create(
     manager: &Manager,
@@ -58,7 +58,7 @@ pub(super) async fn list(
         true => state.files.keys().filter(|key| key.0 == kind).map(|(_, name)| name.clone()).collect(),
         false => names(&asked.names)?,
     };
-    let shows_content = kind == FileKind::Config && !asked.names.is_empty() && caller.sees_contents();
+    let shows_content = kind == FileKind::Config && !asked.names.is_empty();
     let former = former_users(&state);
     let files = names.into_iter().map(|name| {
         let key = (kind, name);
@@ -67,6 +67,7 @@ pub(super) async fn list(
         let others = former.get(&key).into_iter().flatten().filter(|name| !users.contains(name));
         users.extend(others.cloned().collect::<Vec<_>>());
         let services = users.into_iter().map(Into::into).collect();
+        let shows_content = shows_content && state.sight(Object::File(&key)) == Sight::Contents;
         Ok(pb::File { name: key.1.into(), services, ..shown(file, shows_content) })
     });
     Ok(pb::ListFilesReply { files: files.collect::<Result<_, Refusal>>()? })

@@ -155,7 +155,7 @@ pub(super) async fn list(
         .retain(|it| prefixes.is_empty() || prefixes.iter().any(|prefix| it.spec.name.as_str().starts_with(prefix)));
     let shown = |service| {
         let earlier = if asked.services.is_empty() { Vec::new() } else { view::earlier(service) };
-        view::for_caller(caller, &state, pb::Service { earlier, ..view::service(&state, service) })
+        view::for_caller(&state, service, pb::Service { earlier, ..view::service(&state, service) })
     };
     Ok(pb::ListServicesReply { services: services.into_iter().map(shown).collect() })
 }

@@ -2,7 +2,7 @@
 
 use ipnet::IpNet;
 use shoal_common::{
-    Mtu, NetworkId, NodeId, Vni,
+    Mtu, NetworkId, NodeId, ServiceId, Vni,
     assignment::GuestAssignment,
     node::Liveness,
     port::PublishMode,
@@ -13,25 +13,16 @@ use shoal_control::{
 };
 use shoal_proto::pb;
 use shoal_raft::Leadership;
-use shoal_state::{Container, Network, Node, Service, State, Task, network_mtu, pool::Pool};
+use shoal_state::{Container, Network, Node, Object, Service, State, Task, network_mtu, pool::Pool};
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{
-    caller::{Caller, CallerState},
-    reasons,
-};
+use super::{caller::CallerState, reasons};
 use crate::schedule;
 
 /// Removes what the caller must not see.
-pub(super) fn for_caller(caller: Caller, state: &CallerState, mut service: pb::Service) -> pb::Service {
+pub(super) fn for_caller(state: &CallerState, of: &Service, mut service: pb::Service) -> pb::Service {
     state.redact(service.update.iter_mut().map(|update| &mut update.message).chain([&mut service.waits_for]));
-    if !caller.sees_contents() {
-        let earlier = service.earlier.iter_mut().filter_map(|earlier| earlier.spec.as_mut());
-        for spec in service.spec.iter_mut().chain(earlier) {
-            let sidecars = spec.sidecars.iter_mut().filter_map(|sidecar| sidecar.container.as_mut());
-            spec.container.iter_mut().chain(sidecars).for_each(|container| container.env.clear());
-        }
-    }
+    state.sight(of.into()).narrow_service(&mut service);
     service
 }
 
@@ -329,6 +320,11 @@ fn ports(service: &Service) -> Vec<pb::Publish> {
 /// Converts tasks, ordered by slot, and within a slot newest first, so that the wanted task is above its history.
 pub(super) fn tasks<'a>(state: &CallerState, tasks: impl Iterator<Item = &'a Task>) -> Vec<pb::Task> {
     let mut shown = with_reasons(state.whole(), tasks);
+    for task in &mut shown {
+        let service = Object::Service(ServiceId(task.service), &task.service_name);
+        let texts = task.status.iter_mut().map(|status| &mut status.message).chain([&mut task.reason]);
+        texts.filter(|text| !text.is_empty()).for_each(|text| state.sight(service).narrow_message(text));
+    }
     state.redact(
         shown.iter_mut().flat_map(|task| task.status.iter_mut().map(|it| &mut it.message).chain([&mut task.reason])),
     );

@@ -55,7 +55,7 @@ fn changes(caller: Caller, id: ServiceId, states: watch::Receiver<Arc<State>>) -
             }
         };
         watch.ended = !state.services.contains_key(&id);
-        let reply = reply(caller, &caller.knowing(Arc::clone(&state)), id);
+        let reply = reply(&caller.knowing(Arc::clone(&state)), id);
         watch.last_sent = Some(state);
         let blocked = reply.tasks.iter().filter(|task| task.is_blocked);
         watch.blocked = blocked.map(|task| (task.id, task.reason.clone())).collect();
@@ -96,7 +96,7 @@ fn differs(last_sent: &State, now: &State, id: ServiceId) -> bool {
 }
 
 /// The message for one state. After the service is removed, it still has the remaining tasks.
-fn reply(caller: Caller, known: &CallerState, id: ServiceId) -> pb::WatchServiceReply {
+fn reply(known: &CallerState, id: ServiceId) -> pb::WatchServiceReply {
     // The caller may see this service. Restricting every state to all that the caller sees would cost more.
     let state = known.whole();
     // A client waits until the wanted tasks are there. A job that does not run again gets none.
@@ -105,7 +105,7 @@ fn reply(caller: Caller, known: &CallerState, id: ServiceId) -> pb::WatchService
         false => service,
     };
     pb::WatchServiceReply {
-        service: state.services.get(&id).map(|s| view::for_caller(caller, known, awaited(view::service(state, s)))),
+        service: state.services.get(&id).map(|s| view::for_caller(known, s, awaited(view::service(state, s)))),
         tasks: view::tasks(known, state.tasks_of_service(id)),
         index: state.applied.0,
         warnings: shoal_diagnosis::findings::path_warnings(state, id)

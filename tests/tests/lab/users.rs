@@ -67,6 +67,7 @@ fn users_stay_in_their_stacks_and_work_on_through_a_rotation() -> anyhow::Result
         let token = root(lab, "m1", "token create --user ci --ttl 1h")?;
         let ci = format!("SHOAL_TOKEN={token} shoal -H tls://172.31.0.12");
         a_user_deploys_one_stack_and_sees_no_other(lab, &ci).context("stacks")?;
+        a_viewer_reads_no_password(lab).context("contents")?;
         the_ca_is_replaced_beneath_users_and_hosts(lab, &ci).context("rotation")?;
         streams_end_with_their_key(lab).context("streams")
     })
@@ -133,6 +134,25 @@ fn a_user_deploys_one_stack_and_sees_no_other(lab: &Lab, ci: &str) -> anyhow::Re
     ensure!(shown.contains("172.31.0.101 via m1") && !shown.contains(CANARY), "{shown}");
     ensure!(!shown.contains("CheckNetwork"), "{shown}");
     Ok(())
+}
+
+fn a_viewer_reads_no_password(lab: &Lab) -> anyhow::Result<()> {
+    let create = "service create -q --no-resolve-image --update-monitor 0s --constraint node.hostname==w1";
+    root(lab, "m1", &format!("{create} --name vault -e PASSWORD={CANARY} page idle"))?;
+    root(lab, "m1", &format!("run -d --name vault_job -e PASSWORD={CANARY} page idle"))?;
+    lab.exec("m1", ["sh", "-ec", &format!("echo PASSWORD={CANARY} | shoal config create vault_file -")])?.success()?;
+    for (grant, sees) in [("view:*", false), ("deploy:vault*", true)] {
+        root(lab, "m1", &format!("user update ana --grant-add {grant}"))?;
+        for line in ["service inspect vault", "inspect vault.1", "inspect --node m1 vault_job"] {
+            let shown = remote(lab, &format!("shoal {line}"))?.success()?;
+            ensure!(shown.contains("PASSWORD") && shown.contains(CANARY) == sees, "{grant}, {line}: {shown}");
+        }
+        let shown = remote(lab, "shoal config inspect --pretty vault_file")?.success()?;
+        ensure!(shown.contains(CANARY) == sees, "{grant}: {shown}");
+        root(lab, "m1", &format!("user update ana --grant-rm {grant}"))?;
+    }
+    root(lab, "m1", "service rm vault")?;
+    root(lab, "m1", "rm -f vault_job").map(drop)
 }
 
 /// The leader is killed, and a worker is cut off, while a user writes.

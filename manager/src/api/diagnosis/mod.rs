@@ -101,7 +101,7 @@ impl diagnosis_server::Diagnosis for Diagnosis {
         let (it, caller) = self.snapshot(&request).await?;
         let state = caller.knowing(Arc::clone(&it.state));
         let (mut findings, mut notes) = findings::findings_and_notes(&it, state.rights());
-        state.redact(findings.iter_mut().chain(&mut notes).map(|finding| &mut finding.message));
+        state.redact_quotes(findings.iter_mut().chain(&mut notes).map(|finding| &mut finding.message));
         let (unexamined, unprobed) =
             (findings::hosts_without_report(&it), findings::unprobed_networks(&it, state.rights()));
         Ok(Response::new(pb::ListFindingsReply { findings, unexamined, unprobed, notes }))
@@ -122,8 +122,8 @@ impl diagnosis_server::Diagnosis for Diagnosis {
             ("", node) => overview::of_node(&it, state.rights(), find::node(state.whole(), node).map_err(refused)?.id),
             (service, _) => overview::of_service(&it, find::service(&state, service).map_err(refused)?.id),
         };
-        state.redact(shown.findings.iter_mut().map(|finding| &mut finding.message));
-        state.redact(shown.tasks.iter_mut().map(|task| &mut task.message));
+        state.redact_quotes(shown.findings.iter_mut().map(|finding| &mut finding.message));
+        state.redact_quotes(shown.tasks.iter_mut().map(|task| &mut task.message));
         Ok(Response::new(shown))
     }
 }

@@ -3,7 +3,7 @@
 //! All specs are destructured without `..`, so a new field does not compile until it is classified here.
 
 use shoal_common::{
-    NetworkId, WorkloadId,
+    Level, NetworkId, WorkloadId,
     container::{Attachment, Networking, PortSpec, RunSpec},
     docker_socket::DockerSocket,
     file::FileMount,
@@ -125,12 +125,9 @@ impl Rights<'_> {
             self.may_bind(*host_ip)?;
         }
         // A link shows the environment of the other container.
+        let to_link = if self.state.level >= Level::V0_5 { Right::Deploy } else { Right::View };
         for link in links {
-            self.need(
-                Right::View,
-                Object::Named(link.container.as_str()),
-                &format_args!("a link to {}", link.container),
-            )?;
+            self.need(to_link, Object::Named(link.container.as_str()), &format_args!("a link to {}", link.container))?;
         }
         ipc_of.map(|other| self.may_enter(other)).transpose()?;
         match networking {
