@@ -32,6 +32,7 @@ pub(crate) fn task(id: u64) -> TaskAssignment {
         lease_term: Default::default(),
         may_recover: false,
         never_pulls: false,
+        blocks_link_local: false,
         is_restart: false,
         start: Default::default(),
         start_checks: Default::default(),
@@ -77,6 +78,7 @@ pub(crate) fn container(id: u64) -> ContainerAssignment {
         links: vec![],
         gateways: vec![[172, 17, 0, 1].into()],
         stop_grace: ContainerSpec::DEFAULT_STOP_GRACE,
+        blocks_link_local: false,
         wanted: Wanted::Running,
         start: 1,
         known: RunStatus {

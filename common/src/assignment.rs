@@ -358,6 +358,9 @@ pub struct TaskAssignment {
     /// See [`crate::setting::NEVER_PULLS`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_pulls: bool,
+    /// Whether it may open no connection to the link-local addresses at which clouds keep a host's credentials.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocks_link_local: bool,
     /// Whether the task follows one of its slot that has served with the same version. It then needs no manager to get clients.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restart: bool,
@@ -435,6 +438,9 @@ pub struct ContainerAssignment {
     pub start: u64,
     /// The status that the managers know.
     pub known: RunStatus,
+    /// See [`TaskAssignment::blocks_link_local`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocks_link_local: bool,
 }
 
 /// A link (`--link`), with the present data of the other container.

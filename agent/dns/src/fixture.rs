@@ -99,6 +99,7 @@ pub(crate) fn linked(network: NetworkId, links: Vec<ContainerLink>) -> Container
         links: vec![],
         gateways: vec![],
         stop_grace: ContainerSpec::DEFAULT_STOP_GRACE,
+        blocks_link_local: false,
         wanted: Wanted::Running,
         start: 1,
         known: RunStatus {

@@ -100,6 +100,7 @@ pub(crate) fn container_assignment(state: &State, container: &Container) -> Cont
         wanted: container.wanted,
         start: container.start,
         known: container.status.clone(),
+        blocks_link_local: container.blocks_link_local,
     }
 }
 
@@ -114,6 +115,7 @@ pub(crate) fn sidecar_assignment(task: &Task, sidecar: &Sidecar) -> ContainerAss
         links: Vec::new(),
         gateways: Vec::new(),
         stop_grace: container.stop_grace,
+        blocks_link_local: task.blocks_link_local,
         wanted: Wanted::Running,
         start: 1,
         known: RunStatus {
@@ -436,6 +438,7 @@ pub(crate) fn task_assignment(level: Level, task: &Task) -> TaskAssignment {
         lease_term: task.lease_term,
         may_recover: task.may_recover,
         never_pulls: task.never_pulls,
+        blocks_link_local: task.blocks_link_local,
         is_restart: task.is_restart,
         start: task.start,
         start_checks: task.start_checks.clone(),

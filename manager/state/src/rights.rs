@@ -146,6 +146,11 @@ impl<'a> Rights<'a> {
         Self { state: &EMPTY, holder: Holder::of_socket(principal) }
     }
 
+    /// The same caller's grants, for the objects of a later state.
+    pub(crate) fn in_state(self, state: &'a State) -> Self {
+        Self { state, ..self }
+    }
+
     /// Whether the caller has the right for any stack at all.
     pub fn has_somewhere(self, right: Right) -> bool {
         self.has_grant(right, |_| true)

@@ -58,6 +58,7 @@ fn task(t: pb::TaskAssignment, container: Arc<ContainerSpec>) -> Result<(Workloa
         directories: t.directories.into_iter().collect(),
         may_recover: t.may_recover,
         never_pulls: t.never_pulls,
+        blocks_link_local: t.blocks_link_local,
         is_restart: t.is_restart,
         start: Start { number: t.start, grace: t.start_grace_ms.map(Duration::from_millis) },
         lease_term: match (t.lease_waived, t.lease_offer) {
@@ -109,6 +110,7 @@ fn entry(key: WorkloadId, t: &TaskAssignment, container_of: Option<WorkloadId>) 
         data: (!t.data.is_empty()).then(|| (&t.data).into()),
         may_recover: t.may_recover,
         never_pulls: t.never_pulls,
+        blocks_link_local: t.blocks_link_local,
         is_restart: t.is_restart,
         start: t.start.number,
         start_grace_ms: t.start.grace.map(millis),

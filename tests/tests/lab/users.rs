@@ -68,6 +68,7 @@ fn users_stay_in_their_stacks_and_work_on_through_a_rotation() -> anyhow::Result
         let ci = format!("SHOAL_TOKEN={token} shoal -H tls://172.31.0.12");
         a_user_deploys_one_stack_and_sees_no_other(lab, &ci).context("stacks")?;
         a_viewer_reads_no_password(lab).context("contents")?;
+        only_roots_containers_reach_a_link_local_address(lab).context("link-local")?;
         the_ca_is_replaced_beneath_users_and_hosts(lab, &ci).context("rotation")?;
         streams_end_with_their_key(lab).context("streams")
     })
@@ -153,6 +154,28 @@ fn a_viewer_reads_no_password(lab: &Lab) -> anyhow::Result<()> {
     }
     root(lab, "m1", "service rm vault")?;
     root(lab, "m1", "rm -f vault_job").map(drop)
+}
+
+/// The server is on w2. The tasks are on an overlay of w1, and the containers on a bridge of m1.
+fn only_roots_containers_reach_a_link_local_address(lab: &Lab) -> anyhow::Result<()> {
+    let serve = "ip address add 169.254.77.7/32 dev lo; timeout 120 python3 -m http.server -b 169.254.77.7 -d /sys 98 >/dev/null 2>&1 &";
+    let fetch = "timeout 5 wget -qO /dev/null http://169.254.77.7:98/";
+    lab.exec("w2", ["sh", "-ec", serve])?.success()?;
+    for host in ["m1", "w1"] {
+        lab.exec(host, ["ip", "route", "add", "169.254.77.7", "via", "172.31.0.102"])?.success()?;
+    }
+    for line in [format!("exec bank_web.1 {fetch}"), format!("run --rm page {fetch}")] {
+        eventually(&line, std::time::Duration::from_secs(30), || root(lab, "m1", &line))?;
+    }
+    for line in [format!("exec shop_web.1 {fetch}"), format!("run --rm --name shop_fetch page {fetch}")] {
+        let said = if line.starts_with("exec") {
+            lab.shoal("m1", line.split(' '))?
+        } else {
+            remote(lab, &format!("shoal {line}"))?
+        };
+        ensure!(!said.status.success() && said.stderr.contains("refused"), "{line}: {said}");
+    }
+    Ok(())
 }
 
 /// The leader is killed, and a worker is cut off, while a user writes.

@@ -160,6 +160,7 @@ async fn nft_lists_our_tables_like_its_own_and_loads_those_of_a_host_again() {
             mesh: Some(nft::Mesh { vtep: [192, 0, 2, 1].into(), room: 1450, theirs, serves: true }),
             held: Some(["172.20.7.0/24", "240.0.0.0/7"].map(|block| block.parse().unwrap()).into()),
             has_access: true,
+            kept_from_link_local: [v4(11).into(), v4(12).into(), v6(11).into()].into(),
             out_of_reach: ["10.8.0.0/24", "fd00:8::/64"].map(|block| block.parse().unwrap()).into(),
             vxlan: Some(nft::Vxlan { untracked: Some([192, 0, 2, 1].into()), ..vxlan(&["192.0.2.2"], 4789) }),
             ..bridges(&[("shoal0", open.clone())])

@@ -68,6 +68,7 @@ pub(super) fn on_host(
             teams: teams.into_values().filter(|_| are_apart).collect(),
         },
     );
+    host.table.kept_from_link_local.extend(cx.kept_from_link_local(id));
     for (task, endpoint) in cx.on(id) {
         // Other programs may forward connections to a container too, so do not delete its tracked connections.
         let ips = endpoint.addresses();

@@ -298,6 +298,16 @@ impl<'a> Context<'a> {
         all.filter(move |(_, e)| e.network == network)
     }
 
+    /// The addresses on a network of this host's containers that reach no link-local address.
+    fn kept_from_link_local(&self, network: NetworkId) -> nft::Addresses {
+        let Assignment { tasks, containers, .. } = self.assignment;
+        let is_kept = |id: &WorkloadId| {
+            tasks.get(id).is_some_and(|it| it.blocks_link_local)
+                || containers.get(id).is_some_and(|it| it.blocks_link_local)
+        };
+        self.on(network).filter(|(id, _)| is_kept(id)).flat_map(|(_, endpoint)| endpoint.addresses()).collect()
+    }
+
     /// The endpoints of a network on all hosts.
     fn endpoints(&self, network: NetworkId) -> Endpoints {
         self.assignment.endpoints.get(&network).cloned().unwrap_or_default()

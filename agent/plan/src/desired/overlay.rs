@@ -40,6 +40,7 @@ pub(super) struct Inputs {
     vips: Vec<(ServiceId, Option<Ipv4Addr>, Option<Ipv6Addr>)>,
     ports: Shared<Vec<nft::Publication>>,
     routed: BTreeSet<SocketAddr>,
+    kept_from_link_local: nft::Addresses,
     /// The policy's rules. `None` unless the network enforces them.
     rules: Option<Rules>,
 }
@@ -56,6 +57,7 @@ impl Inputs {
             vips: vips.map(|((_, service), s)| (*service, s.vip4, s.vip6)).collect(),
             ports: ports.sandboxes.get(&id).cloned().unwrap_or_default(),
             routed: ports.routed.get(&id).cloned().unwrap_or_default(),
+            kept_from_link_local: cx.kept_from_link_local(id),
             rules: cx.network(id).filter(|it| it.policy == PolicyMode::Enforce).map(|_| Rules::of(cx, id)),
         }
     }
@@ -231,6 +233,7 @@ pub(super) fn namespace(
         leads: members.leads.clone(),
         here: inputs.here.iter().flat_map(|(_, endpoint)| endpoint.addresses()).collect(),
         ports: inputs.ports.to_vec(),
+        kept_from_link_local: inputs.kept_from_link_local.clone(),
         routed: routed(&Transit::of(vni), inputs),
         masquerade: !network.internal,
         pools: network.subnets.iter().map(|s| s.net).collect(),

@@ -10,7 +10,7 @@ use std::{
 
 use super::{
     Access, Action, Addresses, Balanced, End, Flows, Hook, Interface, Match, Mesh, Protocol, Publication, Rule, Table,
-    at, backend, balance, mesh, publish, rule, table,
+    at, backend, balance, link_local, mesh, publish, rule, table,
 };
 use crate::{
     names,
@@ -40,6 +40,8 @@ pub struct HostRules {
     pub has_access: bool,
     /// The subnets of the overlays with host access on which the host has no such link.
     pub out_of_reach: BTreeSet<IpNet>,
+    /// The addresses of the containers that reach no link-local address.
+    pub kept_from_link_local: Addresses,
     /// Set if routing rules [hold back](crate::routing::hold) packets without a mark: the IPv4 blocks that they hide.
     pub held: Option<BTreeSet<IpNet>>,
     /// Whether this kernel supports our own timeout for idle connections ([`super::idle`]).
@@ -107,6 +109,7 @@ pub fn host(of: &HostRules) -> Table {
         at(Hook::FilterInput, "in", input(of)),
     ]);
     chains.extend(of.mesh.iter().filter(|mesh| mesh.serves).flat_map(|_| mesh::returns()));
+    chains.extend(link_local::refused(&of.kept_from_link_local));
     chains.extend(of.held.iter().map(|hidden| at(Hook::LatePrerouting, "release", release(of, hidden))));
     let pools: BTreeSet<IpNet> =
         of.bridges.values().flat_map(|bridge| &bridge.subnets).chain(&of.transits).copied().collect();

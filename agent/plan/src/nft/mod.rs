@@ -4,6 +4,7 @@ mod bridge;
 mod edit;
 mod forward;
 mod host;
+mod link_local;
 mod mesh;
 mod policy;
 pub(crate) mod rule;

@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     Action, Addresses, Backend, Chain, Entry, Flows, Hook, Interface, Ip, Key, Map, Match, Publication, Table, at,
-    backend, guard, publish, rule, table,
+    backend, guard, link_local, publish, rule, table,
 };
 use crate::{
     names,
@@ -80,6 +80,8 @@ pub struct Sandbox {
     pub leads: Set<Backend>,
     /// The addresses of the containers on this host.
     pub here: BTreeSet<IpAddr>,
+    /// The addresses of the containers that reach no link-local address.
+    pub kept_from_link_local: Addresses,
     /// Published ports of containers. Their connections arrive over the uplink, at its address in the sandbox.
     pub ports: Vec<Publication>,
     /// The host's addresses on the uplink, each with the ports of containers that see the gateway in its place.
@@ -97,6 +99,7 @@ pub struct Sandbox {
 /// from [`one_of`].
 pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -> Shared<Chain>) -> Table {
     let (mut chains, mut pre, mut post, mut input) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    chains.extend(link_local::refused(&of.kept_from_link_local).map(Shared::from));
     for family in [Ip::V4, Ip::V6] {
         let is_of_family = |ip: &IpAddr| ip.is_ipv4() == (family == Ip::V4);
         let mut dead = Addresses::new();

@@ -79,6 +79,7 @@ impl State {
         };
         let mut container = Container {
             connected_late: Vec::new(),
+            blocks_link_local: false,
             id: WorkloadId(self.next_id()),
             node,
             spec,

@@ -73,6 +73,7 @@ impl State {
         // What outlives its service gets the owner that the service has by now.
         self.settle_owners(before, proposal.by.map(|by| before.rights(by.principal)));
         self.keep_owners(before, entry);
+        self.settle_link_local(before, proposal.by.map(|by| before.rights(by.principal)));
         // The state has to be saved again if a pass above has changed a claim, an upload or a name.
         self.settle_snapshots(before, entry, record.map(|_| command));
         self.settle_host_access(before);

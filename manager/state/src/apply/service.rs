@@ -62,6 +62,7 @@ impl State {
             former: BTreeMap::new(),
             completed: None,
             discards_unnamed: false,
+            blocks_link_local: false,
             on_network: Default::default(),
             owner: None,
             replaces: self.stopping_databases(spec),

@@ -1,5 +1,6 @@
 //! Users, what they own, and their quotas.
 
+mod link_local;
 mod outlive;
 mod owner;
 mod quota;

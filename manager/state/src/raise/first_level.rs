@@ -99,6 +99,7 @@ impl From<FirstState> for State {
                 lease_term: Default::default(),
                 may_recover: false,
                 never_pulls: false,
+                blocks_link_local: false,
                 is_restart: false,
                 start: Default::default(),
                 start_checks: Default::default(),

@@ -30,6 +30,9 @@ pub struct Container {
     /// `None` before level 6, and for a container of root's that is in no stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
+    /// See [`super::Service::blocks_link_local`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocks_link_local: bool,
     /// The networks that it has joined since its user started it. Its program has not started with those addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub connected_late: Vec<shoal_common::NetworkId>,

@@ -99,6 +99,9 @@ pub struct Task {
     /// Whether its host may ask no registry for its image.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub never_pulls: bool,
+    /// See [`super::Service::blocks_link_local`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocks_link_local: bool,
     /// Means nothing without a lease.
     #[serde(default, skip_serializing_if = "LeaseTerm::is_enforced")]
     pub lease_term: LeaseTerm,

@@ -212,6 +212,7 @@ impl State {
             lease_term: Default::default(),
             may_recover: false,
             never_pulls: self.never_pulls(service),
+            blocks_link_local: service.blocks_link_local,
             is_restart: false,
             start: Default::default(),
             given: Default::default(),
