@@ -37,6 +37,8 @@ pub(crate) enum Refusal {
         .silent.join(" and "), .silent.first().map_or("", String::as_str)
     )]
     LosesQuorum { leaving: String, silent: Vec<String> },
+    #[error("{0}")]
+    Exposes(String),
     #[error(
         "{node} does not have the managers' log yet: {why}. It becomes a manager when it can, unless you demote it"
     )]
@@ -87,6 +89,7 @@ impl Refusal {
             | Refusal::TaskRuns(_)
             | Refusal::Immovable { .. }
             | Refusal::TaskOfService { .. }
+            | Refusal::Exposes(_)
             | Refusal::LosesQuorum { .. } => Code::FailedPrecondition,
             Refusal::TooLate(_) | Refusal::LacksLog { .. } => Code::DeadlineExceeded,
             Refusal::Ending => Code::Unavailable,

@@ -113,7 +113,12 @@ impl Exchange {
             return Ok(own::text(StatusCode::OK, format!("{token}.{thumbprint}")));
         }
         let route = route.ok_or(NO_ROUTE)?;
-        if site.redirects && !self.is_https {
+        // A browser would answer the request for a password in clear.
+        let needs_password = || {
+            site.has_guards
+                && guard::of(site, route, head.uri.path()).is_ok_and(|all| all.iter().any(|it| it.auth.is_some()))
+        };
+        if !self.is_https && (site.redirects || needs_password()) {
             if head::claims_https(&head.headers) {
                 route.meter().count_loop(self.client.peer, now);
             }

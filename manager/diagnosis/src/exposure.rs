@@ -1,79 +1,157 @@
-//! Warns of traffic that passes by the guard of a route.
+//! Finds what a change would leave public by omission: a port without an address beside a route, and a route without a guard
+//! below a guarded one.
 
 use shoal_common::{
-    Name,
+    Level, Name, label,
     port::{Protocol, Publish},
-    route::Route,
+    route::{Guard, Route, nearest},
+    service::ServiceSpec,
 };
-use shoal_state::{Rights, Service, State};
+use shoal_state::{Command, State};
 
-use crate::show::listed;
+/// Why a command is refused, with the lines to write. `after` is the state that it would lead to. What runs is held against a
+/// command only if that deploys it, or adds a route to its stack.
+pub fn refusal(before: &State, after: &State, command: &Command) -> Option<String> {
+    let (named, is_deploy): (Vec<&Name>, _) = match command {
+        Command::CreateService { spec } | Command::UpdateService { spec, rollback: false, .. } => {
+            (vec![&spec.name], false)
+        }
+        Command::DeployStack { spec, .. } => {
+            (spec.services.iter().map(|it| &it.spec.name).collect(), !spec.is_for_one_off)
+        }
+        _ => return None,
+    };
+    if before.level < Level::V0_5 || !after.has_routes() {
+        return None;
+    }
+    let after = after.once_pruned();
+    let first = &after.services.named(named.first()?.as_str())?.spec;
+    let [old, new] = [before, &after].map(|state| {
+        let all = state.services.values().map(|service| &service.spec);
+        Vec::from_iter(all.filter(|spec| are_together(spec, first)))
+    });
+    let old_routes = Vec::from_iter(old.iter().flat_map(|spec| &spec.routes));
+    let new_routes = Vec::from_iter(new.iter().flat_map(|spec| &spec.routes));
+    let is_added = |route: &Route| old_routes.iter().all(|old| old.address() != route.address());
+    let adds_route = new_routes.iter().any(|route| is_added(route));
+    let all_routes = Vec::from_iter(after.routes().map(|(_, route)| route));
 
-/// The warnings for the services with these names. They name only services that the caller may see.
-pub fn warnings(state: &State, rights: Rights<'_>, names: &[&Name]) -> Vec<String> {
-    let services = names.iter().filter_map(|name| state.find_service(name.as_str()));
-    services.filter(|service| rights.sees(*service)).flat_map(|service| unguarded_ports(state, service)).collect()
+    let mut lines = Vec::new();
+    for spec in new.iter().filter(|_| !new_routes.is_empty()) {
+        let is_deployed = is_deploy && named.contains(&&spec.name);
+        let had = |port: &Publish| old.iter().any(|old| old.name == spec.name && old.publish.contains(port));
+        let unbound = spec.publish.iter().filter(|port| port.host_ip.is_none());
+        lines.extend(
+            unbound.filter(|port| is_deployed || adds_route || !had(port)).take(1).map(|port| of_port(spec, port)),
+        );
+        for route in &spec.routes {
+            let Some(above) = guarded_above(&after, &all_routes, route) else { continue };
+            let was_open = !is_added(route) && before.guard_at(route).is_some_and(|guard| guard.is_open());
+            if !was_open || (new_routes.contains(&above) && (is_deployed || is_added(above))) {
+                lines.push(of_route(route, above));
+            }
+        }
+    }
+    lines.dedup();
+    (!lines.is_empty()).then(|| lines.join("; "))
 }
 
-fn unguarded_ports(state: &State, service: &Service) -> Vec<String> {
-    let is_public = |it: &&Publish| it.protocol == Protocol::Tcp && it.host_ip.is_none_or(|ip| !ip.is_loopback());
-    let warning = |publish: &Publish| {
-        // A service with a weight gets the requests that have passed the guard of another.
-        let is_guarded = |route: &&Route| {
-            route.port == Some(publish.target) && state.guard_at(route).is_some_and(|guard| !guard.is_open())
-        };
-        let routes = listed(service.spec.routes.iter().filter(is_guarded).map(Route::address))?;
-        let port = publish.published.map_or_else(|| "a free port".to_owned(), |port| format!("port {port}"));
-        Some(format!(
-            "{} publishes its port {} at {port}, where the auth and allow of route {routes} do not apply; a route needs no \
-             published port, so remove it, or publish it only at 127.0.0.1",
-            service.spec.name, publish.target
-        ))
-    };
-    let mut all: Vec<String> = service.spec.publish.iter().filter(is_public).filter_map(warning).collect();
-    // A port may be published once for each address family.
-    all.dedup();
-    all
+/// Whether these are one service, or of one stack.
+fn are_together(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one.name == other.name
+        || one.labels.get(label::STACK).is_some_and(|stack| other.labels.get(label::STACK) == Some(stack))
+}
+
+/// The guarded route that would get the requests for this one, if this one has no guard and leads to tasks.
+fn guarded_above<'r>(state: &State, all: &[&'r Route], route: &Route) -> Option<&'r Route> {
+    let others = Vec::from_iter(all.iter().copied().filter(|it| it.host == route.host && it.path != route.path));
+    let above = nearest(&others, route).filter(|_| route.options.redirect.is_none())?;
+    (state.guard_at(route)?.is_open() && !admits_everybody(&state.guard_at(above)?)).then_some(above)
+}
+
+fn admits_everybody(guard: &Guard) -> bool {
+    guard.auth.is_none()
+        && (guard.allowed.is_empty() || guard.allowed.iter().filter(|net| net.prefix_len() == 0).count() == 2)
+}
+
+fn of_port(spec: &ServiceSpec, port: &Publish) -> String {
+    let published = port.published.map(|port| port.to_string()).unwrap_or_default();
+    let protocol = if port.protocol == Protocol::Tcp { String::new() } else { format!("/{}", port.protocol) };
+    let rest = format!("{published}:{}{protocol}", port.target);
+    format!(
+        "service {} publishes its port {} without an address, beside a route: remove the port, or write \"127.0.0.1:{rest}\" for \
+         its hosts alone, or \"0.0.0.0:{rest}\" and \"[::]:{rest}\" for everybody",
+        spec.name, port.target
+    )
+}
+
+fn of_route(route: &Route, above: &Route) -> String {
+    format!(
+        "route {} has no guard, and lies below the guarded route {}: repeat that one's auth and allow, or write \
+         allow=0.0.0.0/0,allow=::/0 for everybody",
+        route.address(),
+        above.address()
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::fixture::{cluster, create, spec};
-    use shoal_common::{
-        port::PublishMode,
-        service::{Mode, ServiceSpec},
-        user::Principal,
-    };
+    use shoal_common::{port::PublishMode, service::Mode};
 
-    fn said(state: &State, name: &str) -> String {
-        warnings(state, state.rights(Principal::Root), &[&name.parse().unwrap()]).join("\n")
+    /// `what` is a route, or the address of a port. The part of the name before `_` is its stack.
+    fn service(name: &str, what: &str) -> ServiceSpec {
+        let mut spec = ServiceSpec { name: name.parse().unwrap(), ..spec(Mode::Global) };
+        spec.labels.extend(name.split_once('_').map(|(stack, _)| (label::STACK.to_owned(), stack.to_owned())));
+        for word in what.split(' ') {
+            let (protocol, mode, host_ip) = (Protocol::Tcp, PublishMode::Ingress, word.parse().ok());
+            match word.parse() {
+                Ok(route) if word.contains("a.example") => spec.routes.push(route),
+                _ => spec.publish.push(Publish { published: Some(6379), target: 6379, protocol, mode, host_ip }),
+            }
+        }
+        spec
+    }
+
+    fn said(present: &[(&str, &str)], (name, what): (&str, &str)) -> String {
+        let mut before = cluster();
+        for (name, what) in present {
+            create(&mut before, service(name, what));
+        }
+        let (mut after, spec) = (before.clone(), service(name, what));
+        create(&mut after, spec.clone());
+        refusal(&before, &after, &Command::CreateService { spec: Box::new(spec) }).unwrap_or_default()
     }
 
     #[test]
-    fn a_port_that_passes_by_the_guard_of_a_route_gets_a_warning() {
-        let guarded = "host=a.example,path=/admin,port=3000,allow=192.0.2.0/24";
-        let public = Publish {
-            published: Some(8000),
-            target: 3000,
-            protocol: Protocol::Tcp,
-            mode: PublishMode::Ingress,
-            host_ip: None,
-        };
-        for (route, publish, warns) in [
-            (guarded, public, true),
-            (guarded, Publish { mode: PublishMode::Host, ..public }, true),
-            (guarded, Publish { host_ip: "127.0.0.1".parse().ok(), ..public }, false),
-            (guarded, Publish { protocol: Protocol::Udp, ..public }, false),
-            (guarded, Publish { target: 22, ..public }, false),
-            ("host=a.example,port=3000", public, false),
+    fn a_change_leaves_nothing_public_by_omission_and_answers_for_nothing_else() {
+        let (open, api) = ("a.example:80", "a.example/api:80");
+        let guarded = "host=a.example,port=80,allow=192.0.2.0/24";
+        let everybody = "host=a.example,path=/api,port=80,allow=0.0.0.0/0,allow=::/0";
+        let (port, route) = ("127.0.0.1:6379:6379", "allow=0.0.0.0/0,allow=::/0");
+        for (present, change, expected) in [
+            (&[][..], ("web", "a.example:80 any"), port),
+            (&[], ("web", "a.example:80 127.0.0.1"), ""),
+            (&[], ("web", "a.example:80 0.0.0.0 ::"), ""),
+            (&[], ("db", "any"), ""),
+            (&[("shop_web", open)], ("shop_db", "any"), port),
+            (&[("shop_db", "any")], ("shop_web", open), port),
+            (&[("shop_web", open)], ("bank_db", "any"), ""),
+            (&[("shop_web", open), ("shop_db", "any")], ("shop_mail", "127.0.0.2"), ""),
+            (&[("shop_web", guarded)], ("shop_api", api), route),
+            (&[("shop_web", guarded)], ("bank_api", api), route),
+            (&[("shop_api", api)], ("shop_web", guarded), route),
+            (&[("bank_api", api)], ("shop_web", guarded), ""),
+            (&[("shop_web", guarded)], ("shop_api", everybody), ""),
+            (&[("shop_web", guarded), ("shop_api", everybody)], ("shop_v2", "a.example/api/v2:80"), ""),
+            (&[("shop_web", guarded)], ("shop_old", "host=a.example,path=/old,redirect=b.example"), ""),
         ] {
-            let mut state = cluster();
-            let (routes, publish) = (vec![route.parse().unwrap()], vec![publish]);
-            create(&mut state, ServiceSpec { routes, publish, ..spec(Mode::Global) });
-            let said = said(&state, "web");
-            assert_eq!(said.contains("port 8000") && said.contains("a.example/admin"), warns, "{route}: {said}");
-            assert_eq!(said.is_empty(), !warns);
+            let said = said(present, change);
+            assert!(
+                said.contains(expected) && said.is_empty() == expected.is_empty(),
+                "{present:?} {change:?}: {said}"
+            );
         }
     }
 }

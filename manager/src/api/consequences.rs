@@ -1,13 +1,13 @@
 //! Tries a change on a copy of the state, to refuse it or to warn of what it does to data, certificates and privacy.
 
 use shoal_common::{
-    Invalid, Name, label,
+    Invalid, label,
     service::{MountSource, ServiceSpec, VolumeName},
 };
 use shoal_control::{Consequences, Intent};
 use shoal_diagnosis::exposure;
 use shoal_rt::clock;
-use shoal_state::{Command, StackSpec, State};
+use shoal_state::{Command, State};
 use std::{collections::BTreeSet, time::Duration};
 
 use super::{
@@ -32,23 +32,24 @@ pub(super) fn check_with(
     command: &Command,
     intent: &Intent,
 ) -> Result<Vec<String>, Refusal> {
-    let Consequences { mut refusals, warnings } = of(state, caller, command, intent);
-    match refusals.is_empty() {
-        true => Ok(warnings),
-        false => Err(refusals.swap_remove(0).into()),
+    // A command that is rejected gets its answer, and its record in the audit, from the log.
+    let Ok((after, _)) = try_for(state, caller, command.clone(), clock::now()) else { return Ok(Vec::new()) };
+    let Consequences { refusals, warnings } = of(state, caller, &after, command, intent);
+    if let Some(first) = refusals.into_iter().next() {
+        return Err(first.into());
     }
+    let mut exposure = exposure::refusal(state.whole(), &after, command);
+    state.redact(&mut exposure);
+    exposure.map_or(Ok(warnings), |why| Err(Refusal::Exposes(why)))
 }
 
-/// A command that is rejected has none. It gets its answer, and its record in the audit, from the log.
-fn of(state: &CallerState, caller: Caller, command: &Command, intent: &Intent) -> Consequences {
-    let Ok((after, _)) = try_for(state, caller, command.clone(), clock::now()) else { return Consequences::default() };
-    let mut found = Consequences::with(state.whole(), &after, intent);
-    found.warnings.extend(guards::warnings(state.whole(), &after, state.rights(), command));
-    found.warnings.extend(exposures(state, caller, &after, command));
+fn of(state: &CallerState, caller: Caller, after: &State, command: &Command, intent: &Intent) -> Consequences {
+    let mut found = Consequences::with(state.whole(), after, intent);
+    found.warnings.extend(guards::warnings(state.whole(), after, state.rights(), command));
     if intent.rollback.is_none() {
-        found.refusals.extend(shoal_control::image_refusals(state.whole(), &after));
+        found.refusals.extend(shoal_control::image_refusals(state.whole(), after));
     }
-    for refusal in certificates::refusals(state, caller, &after) {
+    for refusal in certificates::refusals(state, caller, after) {
         match intent.rollback {
             Some(_) => found.warnings.push(refusal.reason),
             None => found.refusals.push(refusal),
@@ -56,23 +57,6 @@ fn of(state: &CallerState, caller: Caller, command: &Command, intent: &Intent) -
     }
     state.redact(found.refusals.iter_mut().map(|it| &mut it.reason).chain(&mut found.warnings));
     found
-}
-
-/// Like its other warnings, those of a stack are repeated at each deploy, and those of a single service only while they are new.
-fn exposures(state: &CallerState, caller: Caller, after: &State, command: &Command) -> Vec<String> {
-    let of = |whole: &State, names: &[&Name]| exposure::warnings(whole, whole.rights(caller.actor.principal), names);
-    let of_stack = |stack: &StackSpec| of(after, &Vec::from_iter(stack.services.iter().map(|it| &it.spec.name)));
-    match command {
-        Command::CreateService { spec } | Command::UpdateService { spec, .. } => {
-            let known = of(state.whole(), &[&spec.name]);
-            of(after, &[&spec.name]).into_iter().filter(|warning| !known.contains(warning)).collect()
-        }
-        Command::DeployStack { spec, .. } => of_stack(spec),
-        Command::RollBackStack { name, to } => {
-            state.deploy_before(name, *to).map(|deploy| of_stack(&deploy.spec)).unwrap_or_default()
-        }
-        _ => Vec::new(),
-    }
 }
 
 /// The external volumes that a service of a stack file begins to mount. Clients give the label of the stack to all others.

@@ -26,7 +26,7 @@ const STEADY: Duration = Duration::from_secs(15);
 const DIAGNOSED: Duration = Duration::from_secs(60);
 const FLOATING: &str = "172.31.0.250";
 /// It exits on a host that has the file `bad`. Its check fails while the host has `away`, and after `/cgi-bin/sicken`.
-const WEB: &str = "--name web --replicas 2 --publish 8080:80 --route shop.test:80 --env RELEASE=0 --restart-delay 1s \
+const WEB: &str = "--name web --replicas 2 --publish 0.0.0.0:8080:80 --route shop.test:80 --env RELEASE=0 --restart-delay 1s \
     --mount type=bind,source=/run/host,target=/host,readonly --health-interval 1s --health-retries 2 \
     --health-cmd 'test -e /tmp/well -a ! -e /host/away' --restart-max-attempts 3 --restart-window 30s \
     page sh -c '[ ! -e /host/bad ] && echo $RELEASE >/www/release && exec serve'";

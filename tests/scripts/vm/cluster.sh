@@ -83,7 +83,7 @@ has_tunnel() {
 }
 check "m1 and w1 have the kernel's WireGuard, and m2 has a process" all has_tunnel
 check "one task on w1, with a port and a route, and without a network" ask service create --detach --name lone \
-    --constraint node.hostname==w1 -p 8083:80 --route lone.test:80 demo:1 serve
+    --constraint node.hostname==w1 -p 0.0.0.0:8083:80 --route lone.test:80 demo:1 serve
 through() {
     local ip=192.0.2.${number[$1]}
     curl -sS --fail --fail-early --max-time 15 --insecure --noproxy '*' --resolve "lone.test:443:$ip" "http://$ip:8083/" https://lone.test/

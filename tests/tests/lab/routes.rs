@@ -130,6 +130,8 @@ fn without_a_ca(site: &Site<'_>) -> anyhow::Result<()> {
     site.sh("shoal service create -d --name api --route api.example:9 --update-monitor 0s page serve 127.0.0.1:80")?;
     site.shows("shoal service ps api", "its routed port 9: nothing listens there")?;
     site.sh("shoal service update -d --route api.example:80 api")?;
+    let said = site.on("m1", "shoal service update -d --publish-add 6379:6379 api")?.failure(4)?;
+    ensure!(said.contains("127.0.0.1:6379:6379"), "{said}");
     site.shows("shoal service ps api", "it listens only at 127.0.0.1")?;
     has(&site.on("m1", "shoal trace http://api.example")?.stdout, "NoBackend")?;
     site.sh("shoal service update -q --args serve api").map(drop)

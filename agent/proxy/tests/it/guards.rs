@@ -18,22 +18,25 @@ u2:$5$HyB5rLD9ADfusap.$ey1PrfLxYay9mK3ukVUXeZbAYyfGY.KUg2YnM5XeT47
 u5:$6$3mnzY9u9fNFHFXh0$lVyk/6I2zT.wSFy2lD15jxoUSGgmLBlwDNNS.hxdnr/npeKTa.U1B6m/93GLlHXFVp2aNiSYQpkqeAC9yj4BQ1
 ";
 
+/// A request from a load balancer that has ended TLS.
+const OVER_HTTPS: &str = "GET /\nx-forwarded-proto: https";
+
 pub(crate) fn file(kind: FileKind, name: &str, content: &str) -> (RouteFile, Content) {
     (RouteFile { kind, name: name.parse().unwrap(), stored: Timestamp(1) }, Content(content.into()))
 }
 
 fn login(both: &str) -> String {
-    format!("GET /\nauthorization: Basic {}", BASE64.encode(both.as_bytes()))
+    format!("{OVER_HTTPS}\r\nauthorization: Basic {}", BASE64.encode(both.as_bytes()))
 }
 
 #[tokio::test]
 async fn only_a_right_password_reaches_the_route_or_its_canary() {
     let (front, main, canary) = (Front::start(false), Task::echo("main").await, Task::echo("canary").await);
     let routes = [("host=shop.test,port=80,auth=users", &[main][..]), ("host=shop.test,port=80,weight=100", &[canary])];
-    front.route(&routes, Config::default());
+    front.route(&routes, Config { trusted: ["127.0.0.0/8".parse().unwrap()].into(), ..Config::default() });
     assert_eq!(front.status(NAME, &login("uB:sésame")).await, 503, "this host lacks the file");
     front.proxy.set_files(&[file(FileKind::Secret, "users", USERS)]);
-    assert!(front.fetch(NAME, "GET /").await.contains("www-authenticate: Basic"));
+    assert!(front.fetch(NAME, OVER_HTTPS).await.contains("www-authenticate: Basic"));
     for user in ["uB", "um", "u2", "u5", "uB"] {
         let answer = front.fetch(NAME, &login(&format!("{user}:sésame"))).await;
         assert!(answer.contains("canary GET") && !answer.contains("authorization"), "{user}: {answer}");
@@ -44,6 +47,22 @@ async fn only_a_right_password_reaches_the_route_or_its_canary() {
     }
     front.proxy.set_files(&[file(FileKind::Secret, "users", USERS.split_once('\n').unwrap().1)]);
     assert_eq!(front.status(NAME, &login("uB:sésame")).await, 401, "the user has been removed");
+}
+
+#[tokio::test]
+async fn no_password_is_asked_for_over_plain_http() {
+    let (front, task) = (Front::start(false), [Task::echo("web").await]);
+    let routes = ["shop.test:80", "host=shop.test,path=/admin,port=80,auth=users"];
+    front.route(&routes.map(|route| (route, &task[..])), Config::default());
+    front.proxy.set_files(&[file(FileKind::Secret, "users", USERS)]);
+    for path in ["/admin", "/Admin/x"] {
+        let answer = front.fetch(NAME, &format!("GET {path}")).await;
+        assert!(
+            answer.contains(&format!("location: https://{NAME}{path}")) && !answer.contains("authenticate"),
+            "{answer}"
+        );
+    }
+    assert_eq!(front.status(NAME, "GET /").await, 200);
 }
 
 #[tokio::test]

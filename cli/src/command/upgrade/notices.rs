@@ -4,6 +4,7 @@
 //! Each rule of this release that changes something that runs adds its notices to [`of_cluster`]. The next release removes them.
 
 mod databases;
+mod exposure;
 mod files;
 mod jobs;
 pub(super) mod unnamed;
@@ -38,7 +39,7 @@ pub(super) struct Answers {
 #[derive(Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(in crate::command) struct Notice {
-    /// The names of services or hosts, sorted.
+    /// The names of services, routes or hosts, sorted.
     subjects: Vec<String>,
     change: String,
     /// It has the command or the line of a Compose file.
@@ -80,6 +81,7 @@ pub(super) fn of_cluster(Answers { services, mounts, nodes }: &Answers) -> Vec<N
         .chain(databases::notice(services))
         .chain(unnamed::notices(services, mounts))
         .chain(files::notices(services))
+        .chain(exposure::notices(services))
         .collect()
 }
 

@@ -20,7 +20,7 @@ services:
   mirror:
     <<: *usual
     command: /usr/bin/python3 -B mirror.py
-    ports: ["8081:80"]
+    ports: ["0.0.0.0:8081:80"]
     x-shoal-routes: [mirror.test:80]
   rpc:
     <<: *usual

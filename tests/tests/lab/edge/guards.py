@@ -9,7 +9,7 @@ import ssl
 from cases import scripted
 from cluster import M1, OTHER, ROUTER, W1, connect, fetch, wait_for
 
-ADMIN, STAGING = "https://shop.test/admin/", "http://staging.test/release"
+ADMIN, STAGING = "https://shop.test/admin/", "https://staging.test/release"
 # The users of staff.htpasswd, before and after its update.
 ANN, BOB = "ann:first", "bob:second"
 

@@ -42,7 +42,7 @@ impl<'l> Site<'l> {
 
     /// Adds a server that has no network, with a published port and the route `bare.test`.
     pub(super) fn with_bare_service(mut self) -> anyhow::Result<Self> {
-        self.create("--name bare -p 7001:7 --route bare.test:80", "w1", SERVER)?;
+        self.create("--name bare -p 0.0.0.0:7001:7 --route bare.test:80", "w1", SERVER)?;
         self.ports.push(("bare", 7001));
         Ok(self)
     }

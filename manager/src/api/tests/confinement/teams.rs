@@ -144,7 +144,13 @@ fn stacks() -> [pb::DeployStackRequest; 4] {
     shop[1].routes = vec!["hers.localhost:80".into()];
     bank[0].routes = vec!["bank.localhost:80".into()];
     hidden.routes = vec!["api.localhost:80".into()];
-    hidden.publish = vec![pb::Publish { published: 444, target: 80, protocol: "tcp".into(), ..Default::default() }];
+    hidden.publish = vec![pb::Publish {
+        published: 444,
+        target: 80,
+        protocol: "tcp".into(),
+        host_ip: "0.0.0.0".into(),
+        ..Default::default()
+    }];
     let configs = ["shop_conf", "shop_script", "shop_shared"].map(|name| file("config", name, "first"));
     [
         stack("apps", vec![network("apps_net", "10.0.1.0/24")], vec![], vec![]),
