@@ -146,7 +146,7 @@ pub(crate) fn check(run_dir: &Path, ports: &[PublishedPort], ending: &[i32]) -> 
             listeners.push(Listener { at: (ip, port.host_port).into(), ..any_port });
         }
     }
-    let is_foreign = |pid| !ending.contains(&pid) && !owner::is_resolver(pid);
+    let is_foreign = |pid| !ending.contains(&pid);
     match owner::of(&listeners).into_iter().find(|(_, owner)| owner.pid().is_some_and(is_foreign)) {
         Some((listener, owner)) => Err(PortError::Taken(listener, owner.to_string())),
         None => Ok(()),

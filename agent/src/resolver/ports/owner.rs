@@ -29,39 +29,38 @@ impl fmt::Display for PortOwner {
     }
 }
 
-/// For each of these listeners, the process that already listens there, if there is one. Reads every descriptor of
+/// For each of these listeners, the other program that already listens there, if there is one. Reads every descriptor of
 /// every process once, so it must not run on a thread of an async runtime.
 pub(super) fn of(listeners: &[Listener]) -> BTreeMap<Listener, PortOwner> {
-    let found: BTreeMap<Listener, Option<u64>> =
-        listeners.iter().filter_map(|listener| Some((*listener, socket_of(*listener)?))).collect();
-    let wanted: BTreeSet<u64> = found.values().flatten().copied().collect();
+    let found = Vec::from_iter(listeners.iter().map(|listener| (*listener, sockets_at(*listener))));
+    let wanted: BTreeSet<u64> = found.iter().flat_map(|(_, inodes)| inodes).flatten().copied().collect();
     let processes = if wanted.is_empty() { BTreeMap::new() } else { processes_of(&wanted) };
     let owner = |inode: Option<u64>| PortOwner(inode.and_then(|inode| processes.get(&inode).cloned()));
-    found.into_iter().map(|(listener, inode)| (listener, owner(inode))).collect()
+    // The resolver's listener for IPv6 looks as if it had the port for IPv4 too.
+    let foreign = |inodes: Vec<_>| inodes.into_iter().map(owner).find(|owner| !owner.pid().is_some_and(is_resolver));
+    found.into_iter().filter_map(|(listener, inodes)| Some((listener, foreign(inodes)?))).collect()
 }
 
-pub(super) fn is_resolver(pid: i32) -> bool {
+fn is_resolver(pid: i32) -> bool {
     let args = Process::new(pid).and_then(|process| process.cmdline()).unwrap_or_default();
     args.get(1).is_some_and(|verb| verb == crate::resolver::VERB)
 }
 
-/// The inode of the socket that occupies the port. `None` if there is none, and `Some(None)` if its inode is unknown.
-fn socket_of(listener: Listener) -> Option<Option<u64>> {
-    let inode = match listener.transport {
+/// The inodes of the sockets that occupy the port. `None` stands for one that is unknown.
+fn sockets_at(listener: Listener) -> Vec<Option<u64>> {
+    let serving: Vec<(SocketAddr, u64)> = match listener.transport {
         Protocol::Tcp => {
             let all = tcp().into_iter().chain(tcp6()).flatten();
-            let listening = all.filter(|entry| entry.state == TcpState::Listen);
-            listening.map(|entry| (entry.local_address, entry.inode)).find(|(at, _)| collide(*at, listener.at))?.1
+            all.filter(|entry| entry.state == TcpState::Listen).map(|it| (it.local_address, it.inode)).collect()
         }
         Protocol::Udp => {
             let all = udp().into_iter().chain(udp6()).flatten();
             // A socket with a peer belongs to a client.
-            let serving = all.filter(|entry| entry.remote_address.port() == 0);
-            serving.map(|entry| (entry.local_address, entry.inode)).find(|(at, _)| collide(*at, listener.at))?.1
+            all.filter(|entry| entry.remote_address.port() == 0).map(|it| (it.local_address, it.inode)).collect()
         }
-        Protocol::Sctp => return Some(None),
+        Protocol::Sctp => return vec![None],
     };
-    Some(Some(inode))
+    serving.into_iter().filter(|(at, _)| collide(*at, listener.at)).map(|(_, inode)| Some(inode)).collect()
 }
 
 /// Whether a socket at `theirs` prevents one at `ours`. `::` may accept IPv4 too.

@@ -127,6 +127,15 @@ s.sendto(bytes(1), (\"255.255.255.255\", 9))";
     on_both(lab, &format!("ip route | grep -q blackhole; python3 -c '{send}'"))
 }
 
+fn a_connection_from_a_port_does_not_take_it(lab: &Lab) -> anyhow::Result<()> {
+    let hold =
+        "import socket, time; s = socket.create_connection((\"172.31.0.101\", 8080), 9, (\"\", 50000)); time.sleep(99)";
+    sh(lab, "m1", &format!("python3 -c '{hold}' >/dev/null 2>&1 &"))?;
+    soon(lab, "m1", "ss -Htn 'sport = :50000' | grep .")?;
+    sh(lab, "m1", "shoal run -d --name late -p 50000:80 page serve")?;
+    answers(lab, "w2", "http://172.31.0.11:50000/").map(drop)
+}
+
 fn containers_are_answered_beside_an_exit_node(lab: &Lab) -> anyhow::Result<()> {
     sh(lab, "w2", "python3 -m http.server -d /run 98 >/dev/null 2>&1 &")?;
     on_both(lab, EXIT_NODE)?;
@@ -141,6 +150,7 @@ fn containers_are_answered_beside_an_exit_node(lab: &Lab) -> anyhow::Result<()> 
 fn ports_answer_beside_filters_vpns_and_tables_of_others() -> anyhow::Result<()> {
     with_a_service(|lab| {
         the_host_can_broadcast(lab)?;
+        a_connection_from_a_port_does_not_take_it(lab)?;
         a_ban_by_port_holds_on_each_host(lab)?;
         doctor_notes_a_denied_port_that_is_open(lab)?;
         no_packet_leaves_with_the_address_of_a_container(lab)?;
