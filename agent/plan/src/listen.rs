@@ -10,10 +10,12 @@
 //! fail with EADDRINUSE.
 
 use serde::{Deserialize, Serialize};
-use shoal_common::{ServiceId, WorkloadId};
-use std::{collections::BTreeMap, fmt, net::SocketAddr};
-
-use crate::nft::Protocol;
+use shoal_common::{ServiceId, WorkloadId, port::Protocol};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    net::{Ipv4Addr, SocketAddr},
+};
 
 /// An address and port in the host's namespace. An unspecified address means all addresses of its family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -52,3 +54,8 @@ impl fmt::Display for Listener {
         }
     }
 }
+
+/// The traffic class of the connections that a listener opens for a client on another machine.
+pub const PROXIED_CLASS: u16 = 0x7369;
+/// The source that such connections get. With an address of the host, any client would pass for a private one.
+pub const PROXIED_SOURCE: Ipv4Addr = Ipv4Addr::new(247, 255, 255, 254);

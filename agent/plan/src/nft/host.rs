@@ -9,10 +9,11 @@ use std::{
 };
 
 use super::{
-    Access, Action, Addresses, Balanced, End, Flows, Hook, Interface, Match, Mesh, Protocol, Publication, Rule, Table,
-    at, backend, balance, link_local, mesh, publish, rule, table,
+    Access, Action, Addresses, Balanced, End, Flows, Hook, Interface, Ip, Match, Mesh, Protocol, Publication, Rule,
+    Table, at, backend, balance, link_local, mesh, publish, rule, table,
 };
 use crate::{
+    listen::{PROXIED_CLASS, PROXIED_SOURCE},
     names,
     routing::{ARRIVES, others::SourceTable},
     shared::{Set, Shared},
@@ -311,8 +312,9 @@ fn post(of: &HostRules) -> Vec<Rule> {
     let mut rules = Vec::from_iter(of.has_access.then(|| rule([Match::Out(access_links())], Action::Masquerade)));
     // WireGuard takes its source from the route, and other hosts' firewalls may admit only the advertised address.
     if let Some((vxlan, own)) = of.vxlan.as_ref().and_then(|vxlan| Some((vxlan, vxlan.tunnel_from?))) {
-        rules.push(rule([Match::Of(super::Ip::of(own)), vxlan.port(), Match::FromHere], Action::TranslateSource(own)));
+        rules.push(rule([Match::Of(Ip::of(own)), vxlan.port(), Match::FromHere], Action::TranslateSource(own)));
     }
+    rules.extend(proxied(of));
     // The answer of a host that is reached at its published port must return through this host.
     let elsewhere = of.ingress.iter().filter(|port| port.elsewhere).flat_map(|port| &port.to).map(SocketAddr::ip);
     let (v4, v6): (Addresses, Addresses) =
@@ -371,6 +373,21 @@ fn post(of: &HostRules) -> Vec<Rule> {
     // Masquerade connections from 127.0.0.1, because a container could not answer to that address.
     let itself = |these| rule([Match::FromNet(loopback()), Match::Out(Interface::OneOf(these))], Action::Masquerade);
     rules.extend(about(of.loopback.clone(), itself));
+    rules
+}
+
+/// Gives the clients that a listener proxies their source, unless the container would answer that address past this host.
+fn proxied(of: &HostRules) -> Vec<Rule> {
+    if !of.publishes() {
+        return Vec::new();
+    }
+    let class = || Match::Class(PROXIED_CLASS);
+    let detoured = of.detours.get(&IpNet::V4(Ipv4Net::default())).cloned();
+    let mut rules = Vec::from_iter(detoured.map(|to| rule([class(), Match::ToOneOf(to)], Action::Accept)));
+    let towards =
+        |to| rule([class(), Match::Out(to), Match::Of(Ip::V4)], Action::TranslateSource(PROXIED_SOURCE.into()));
+    rules.extend(of.has_overlays().then(|| towards(uplinks())));
+    rules.extend(about(of.which(|_| true), |these| towards(Interface::OneOf(these))));
     rules
 }
 

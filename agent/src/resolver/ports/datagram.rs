@@ -18,9 +18,9 @@ use tokio::{io::Interest, net::UdpSocket};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Client {
-    at: SocketAddr,
+    pub(super) at: SocketAddr,
     /// The address of this host to which the client has sent.
-    asked: Option<IpAddr>,
+    pub(super) asked: Option<IpAddr>,
 }
 
 /// Makes the kernel report the destination of each datagram.

@@ -1,17 +1,20 @@
 //! Proxies what reaches a published port's socket, because the kernel cannot translate it ([`shoal_plan::listen`]).
 
+use nix::sys::socket::{setsockopt, sockopt::Priority};
 use parking_lot::Mutex;
+use shoal_plan::listen::PROXIED_CLASS;
 use socket2::{SockRef, TcpKeepalive};
 use std::{
     collections::BTreeMap,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    os::fd::AsFd,
     sync::{Arc, Weak},
     time::Duration,
 };
 use tokio::{
     io::copy_bidirectional,
-    net::{TcpListener, TcpStream, UdpSocket},
+    net::{TcpListener, TcpSocket, TcpStream, UdpSocket},
     sync::{Semaphore, watch},
     time::{sleep, timeout},
 };
@@ -79,8 +82,14 @@ pub(super) async fn tcp(listener: TcpListener, to: watch::Receiver<Vec<SocketAdd
 }
 
 async fn pass(mut client: TcpStream, to: &[SocketAddr]) {
+    let (Ok(from), Ok(at)) = (client.peer_addr(), client.local_addr()) else { return };
     for to in to {
-        match timeout(CONNECT_TIMEOUT, TcpStream::connect(to)).await {
+        let connect = async {
+            let socket = if to.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
+            classify(&socket, from.ip(), Some(at.ip()))?;
+            socket.connect(*to).await
+        };
+        match timeout(CONNECT_TIMEOUT, connect).await {
             Ok(Ok(mut server)) => {
                 for end in [&client, &server] {
                     // Without it, the connection still works.
@@ -96,6 +105,14 @@ async fn pass(mut client: TcpStream, to: &[SocketAddr]) {
     }
     // Reset the connection, as if nobody listened.
     let _ = SockRef::from(&client).set_linger(Some(Duration::ZERO));
+}
+
+/// Tells the host's table that a socket speaks for another machine: a client at `from` that has asked at another address.
+fn classify(socket: &impl AsFd, from: IpAddr, at: Option<IpAddr>) -> io::Result<()> {
+    if !from.is_loopback() && Some(from) != at {
+        setsockopt(socket, Priority, &(i32::from(PROXIED_CLASS) << 16))?;
+    }
+    Ok(())
 }
 
 type Clients = Arc<Mutex<BTreeMap<Client, Arc<UdpSocket>>>>;
@@ -123,7 +140,7 @@ pub(super) async fn udp(socket: UdpSocket, to: watch::Receiver<Vec<SocketAddr>>)
         let server = match known {
             Some(server) => server,
             None => match turns.next().first() {
-                Some(to) if clients.lock().len() < MAX_CLIENTS => match connected(*to).await {
+                Some(to) if clients.lock().len() < MAX_CLIENTS => match connected(*to, client).await {
                     Ok(server) => {
                         let server = Arc::new(server);
                         clients.lock().insert(client, Arc::clone(&server));
@@ -147,9 +164,10 @@ pub(super) async fn udp(socket: UdpSocket, to: watch::Receiver<Vec<SocketAddr>>)
     }
 }
 
-async fn connected(to: SocketAddr) -> io::Result<UdpSocket> {
+async fn connected(to: SocketAddr, client: Client) -> io::Result<UdpSocket> {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
+    classify(&socket, client.at.ip(), client.asked)?;
     socket.connect(to).await?;
     Ok(socket)
 }

@@ -56,12 +56,16 @@ fn addresses(last: u8) -> [String; 2] {
 }
 
 fn sees_the_client(lab: &Lab, to: &str, protocol: &str, bytes: usize) -> anyhow::Result<()> {
+    sees(lab, CLIENT[usize::from(to.contains(':'))], to, protocol, bytes)
+}
+
+fn sees(lab: &Lab, client: &str, to: &str, protocol: &str, bytes: usize) -> anyhow::Result<()> {
     // One port for all hosts, so that the task's host has to tell the ingress nodes apart.
     let (bytes, port) = (bytes.to_string(), if protocol == "udp" { "4000" } else { "0" });
     eventually(&format!("{bytes} bytes of {protocol} pass {to}"), SETTLE_TIMEOUT, || {
         let seen = lab.exec("w5", ["ip", "netns", "exec", "client", "perl", "-e", ASK, to, protocol, &bytes, port])?;
         let seen = seen.success()?;
-        ensure!(seen == CLIENT[usize::from(to.contains(':'))], "the task sees {seen}");
+        ensure!(seen == client, "the task sees {seen}");
         Ok(())
     })
 }
@@ -74,6 +78,19 @@ fn in_clear(lab: &Lab) -> anyhow::Result<u64> {
         anyhow::Ok(packets.context("a counter")?.parse::<u64>()?)
     };
     HOSTS.into_iter().map(of).sum()
+}
+
+fn an_ipv6_client_of_an_ipv4_task_does_not_look_private(lab: &Lab) -> anyhow::Result<()> {
+    let shoal = |line: &str| lab.shoal("m1", line.split(' '))?.success();
+    shoal(
+        "service create --name echo -p 7000:7 -p 7000:7/udp --constraint node.hostname==w4 --update-monitor 0s page idle",
+    )?;
+    let task = tasks(lab, "echo")?[0]["ID"].as_str().context("an id")?.to_owned();
+    lab.inside("w4", &task, ["sh", "-c", "perl -e \"$0\" >/dev/null 2>&1 &", ECHO])?.success()?;
+    for (last, protocol) in [(104, "tcp"), (104, "udp"), (102, "tcp")] {
+        sees(lab, "247.255.255.254", &addresses(last)[1], protocol, 100)?;
+    }
+    shoal("service rm echo").map(drop)
 }
 
 #[test]
@@ -118,6 +135,7 @@ fn a_client_keeps_its_address_through_every_host() -> anyhow::Result<()> {
             lab.exec("w4", ["sh", "-ec", undo])?.success()?;
             shoal("service rm echo")?;
         }
+        an_ipv6_client_of_an_ipv4_task_does_not_look_private(lab)?;
         eventually("nothing of the routing mesh is left", SETTLE_TIMEOUT, || {
             let left = lab.exec("w4", ["sh", "-c", "ip rule; ip -6 rule; ip link"])?.success()?;
             ensure!(!left.contains("fwmark") && !left.contains("shxfff"), "{left}");
