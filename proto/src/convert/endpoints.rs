@@ -20,13 +20,20 @@ use super::field::{Inside, gone, id, map, not_empty, parsed, required};
 
 type Rows = MapDelta<WorkloadId, Arc<EndpointAssignment>>;
 
+/// A smaller change than this part of a network repeats its keys.
+const HELD_ROWS_PER_CHANGE: usize = 256;
+
 /// The endpoints of one network, or what has changed in them, as [`pb::Assignment`] and [`pb::AssignmentDelta`] hold them.
 /// A key takes half as many bytes as a row, so it is left out if the host knows it from the rows that it has `held`, or from
 /// an earlier row.
 pub fn network_endpoints(network: NetworkId, held: &Endpoints, rows: Rows) -> Bytes {
-    let mut known = tunnels(held, rows.upsert.values().filter(|row| row.tunnel.is_some()).map(|row| row.node));
+    // To find a key, both sides read all held rows. That must cost in proportion to the change.
+    let is_worth_it = held.len() <= rows.upsert.len() * HELD_ROWS_PER_CHANGE;
+    let with_keys = rows.upsert.values().filter(|row| is_worth_it && row.tunnel.is_some());
+    let mut known = tunnels(held, with_keys.map(|row| row.node));
     let entry = |(task, row): (WorkloadId, Arc<EndpointAssignment>)| {
-        let has_known_tunnel = row.tunnel.is_some_and(|tunnel| known.insert(row.node, tunnel) == Some(tunnel));
+        let has_known_tunnel =
+            is_worth_it && row.tunnel.is_some_and(|tunnel| known.insert(row.node, tunnel) == Some(tunnel));
         let entry = endpoint_entry((task, row));
         pb::EndpointAssignment { tunnel: entry.tunnel.filter(|_| !has_known_tunnel), has_known_tunnel, ..entry }
     };
