@@ -3,6 +3,7 @@
 //! A tracked connection becomes stale only if our nftables table loses its backend, or begins to translate its UDP
 //! port. So all connections are read once. After we change the table, only the affected ones are read again.
 
+use ipnet::IpNet;
 use parking_lot::MutexGuard;
 use shoal_plan::{
     Backend, Flow, Ns, Shared,
@@ -17,7 +18,9 @@ use crate::{
     netlink::{
         Refusal,
         conntrack::{self, Among, Connection},
+        route,
     },
+    ours::is_ours,
 };
 
 fn known(namespace: &Namespace) -> MutexGuard<'_, Option<FlowCache>> {
@@ -69,6 +72,17 @@ pub(crate) fn forget(namespace: &Namespace, flows: &BTreeSet<Flow>) -> Result<us
         kept.stale.extend(among);
     }
     Ok(forgotten)
+}
+
+/// Deletes the connections that containers have begun while the host's table was missing. The kernel decides only once, so they
+/// would never be masqueraded, and a UDP sender keeps its entry for as long as it sends.
+pub(crate) fn forget_untranslated(host: &Namespace) -> Result<(), Refusal> {
+    let links = route::links(&mut host.route())?;
+    let ours = BTreeSet::from_iter(links.iter().filter(|link| is_ours(link)).map(|link| link.header.index));
+    let addresses = route::addresses(&mut host.route())?.into_iter().filter(|it| ours.contains(&it.header.index));
+    let subnets =
+        Vec::from_iter(addresses.filter_map(|it| IpNet::new(route::own_address(&it)?, it.header.prefix_len).ok()));
+    if subnets.is_empty() { Ok(()) } else { conntrack::forget_untranslated(&mut host.filter(), &subnets).map(drop) }
 }
 
 pub(crate) fn of_backends(kernel: &Namespaces, ns: Ns, backends: &[Backend]) -> Result<BTreeSet<Flow>, Error> {

@@ -6,7 +6,7 @@
 
 use nix::errno::Errno;
 use shoal_plan::{
-    Backend, Set, Shared, differences,
+    Backend, Ns, Set, Shared, differences,
     nft::{Chain, Family},
 };
 use std::{collections::BTreeMap, time::Duration};
@@ -84,7 +84,10 @@ pub(crate) fn replace(
 ) -> Result<(), Refusal> {
     let key = (number(family), family.table().to_owned());
     let made = Made::now(digest, leads.clone());
-    apply(ns, table::replace(key.0, family.table(), Some(chains)), Some((key, made)), true)
+    let was_missing =
+        ns.ns == Ns::Host && family == Family::Inet && !nftables::tables(&mut ns.filter())?.contains(&key);
+    apply(ns, table::replace(key.0, family.table(), Some(chains)), Some((key, made)), true)?;
+    if was_missing { flows::forget_untranslated(ns) } else { Ok(()) }
 }
 
 /// An edit that turns one table into another.

@@ -352,13 +352,17 @@ impl Op {
     pub fn needs(&self, earlier: &Op) -> bool {
         match self {
             Op::HandOver { ns, .. } => earlier.ns() == *ns,
+            Op::AddRouting { routing, .. } if routing.needs_table() => {
+                matches!(earlier, Op::ReplaceTable { ns: Ns::Host, .. } | Op::ChangeTable { ns: Ns::Host, .. })
+            }
             _ => self.is_about_forwarding() && earlier.is_about_forwarding(),
         }
     }
 
     /// Whether this operation [`needs`](Self::needs) any other.
     pub fn has_needs(&self) -> bool {
-        matches!(self, Op::HandOver { .. }) || self.is_about_forwarding()
+        let is_hold = matches!(self, Op::AddRouting { routing, .. } if routing.needs_table());
+        is_hold || matches!(self, Op::HandOver { .. }) || self.is_about_forwarding()
     }
 
     fn is_about_forwarding(&self) -> bool {

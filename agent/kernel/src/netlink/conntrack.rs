@@ -1,6 +1,7 @@
 //! Lists and deletes tracked connections (`linux/netfilter/nfnetlink_conntrack.h`). A translated connection stays with
 //! its backend even after that backend is gone.
 
+use ipnet::IpNet;
 use shoal_common::port::ExposedPort;
 use shoal_plan::{Backend, Flow, nft::Protocol};
 use std::{
@@ -33,6 +34,7 @@ const GET_STATS: u16 = SUBSYSTEM | 5;
 
 const CTA_TUPLE_ORIG: u16 = 1;
 const CTA_TUPLE_REPLY: u16 = 2;
+const CTA_STATUS: u16 = 3;
 const CTA_PROTOINFO: u16 = 4;
 const CTA_PROTOINFO_TCP: u16 = 1;
 const CTA_PROTOINFO_TCP_STATE: u16 = 1;
@@ -45,6 +47,9 @@ const CTA_IP_V4_SRC: u16 = 1;
 const CTA_IP_V4_DST: u16 = 2;
 const CTA_IP_V6_SRC: u16 = 3;
 const CTA_IP_V6_DST: u16 = 4;
+
+const IPS_SEEN_REPLY: u32 = 1 << 1;
+const IPS_SRC_NAT: u32 = 1 << 4;
 
 fn inner<'a>(message: &Message<'a>) -> &'a [u8] {
     message.payload.get(NFGEN..).unwrap_or(&[])
@@ -69,6 +74,10 @@ fn transport(protocol: u8) -> Option<Protocol> {
         132 => Some(Protocol::Sctp),
         _ => None,
     }
+}
+
+fn status(body: &[u8]) -> Option<u32> {
+    Some(u32::from_be_bytes(attribute(body, CTA_STATUS)?.try_into().ok()?))
 }
 
 fn is_opening(body: &[u8]) -> bool {
@@ -201,18 +210,15 @@ pub(crate) fn flows(socket: &mut Socket, among: &BTreeSet<Among>) -> Result<BTre
 
 /// The ends of all connections, of any protocol.
 pub(crate) fn connections(socket: &mut Socket) -> Result<BTreeSet<Connection>, Refusal> {
-    const CTA_STATUS: u16 = 3;
-    const IPS_SEEN_REPLY: u32 = 2;
     let connection = |message: &Message<'_>| {
         let body = inner(message);
         let source = |tuple| address(attribute(body, tuple)?, CTA_IP_V4_SRC, CTA_IP_V6_SRC);
-        let status = u32::from_be_bytes(attribute(body, CTA_STATUS)?.try_into().ok()?);
         Some(Connection {
             client: source(CTA_TUPLE_ORIG)?,
             client_port: port(attribute(body, CTA_TUPLE_ORIG)?, CTA_PROTO_SRC_PORT),
             server: source(CTA_TUPLE_REPLY)?,
             port: flow(message).map(|flow| ExposedPort { number: flow.answers.port(), protocol: flow.transport }),
-            is_answered: status & IPS_SEEN_REPLY != 0,
+            is_answered: status(body)? & IPS_SEEN_REPLY != 0,
         })
     };
     let mut all = BTreeSet::new();
@@ -226,6 +232,24 @@ pub(crate) fn connections(socket: &mut Socket) -> Result<BTreeSet<Connection>, R
 /// counts as well.
 pub(crate) fn forget(socket: &mut Socket, among: &BTreeSet<Among>, these: &BTreeSet<Flow>) -> Result<usize, Refusal> {
     let deletions = deletions(socket, among, these)?;
+    delete(socket, deletions)
+}
+
+/// Deletes the unanswered connections that leave these subnets with their own source address.
+pub(crate) fn forget_untranslated(socket: &mut Socket, from: &[IpNet]) -> Result<usize, Refusal> {
+    let is_inside = |ip: IpAddr| from.iter().any(|net| net.contains(&ip));
+    let mut deletions = Vec::new();
+    visit(socket, &[Among::All].into(), |flow, message| {
+        let client = attribute(inner(message), CTA_TUPLE_ORIG).and_then(|it| address(it, CTA_IP_V4_SRC, CTA_IP_V6_SRC));
+        let is_stuck = status(inner(message)).is_some_and(|status| status & (IPS_SEEN_REPLY | IPS_SRC_NAT) == 0);
+        if is_stuck && client.is_some_and(is_inside) && !is_inside(flow.answers.ip()) {
+            deletions.extend(deletion(message));
+        }
+    })?;
+    delete(socket, deletions)
+}
+
+fn delete(socket: &mut Socket, deletions: Vec<Vec<u8>>) -> Result<usize, Refusal> {
     let count = deletions.len();
     for answer in socket.ask(deletions) {
         match answer {
@@ -242,14 +266,14 @@ pub(super) fn deletions(
     these: &BTreeSet<Flow>,
 ) -> Result<Vec<Vec<u8>>, Refusal> {
     let mut deletions = Vec::new();
-    visit(socket, among, |flow, message| {
-        // Until the deletion, the client may use its port again and reach another backend. Only the reply's tuple tells the
-        // two connections apart: CTA_ID is a hash of the original tuple and of a pointer, which the kernel reuses.
-        if let Some(reply) = attribute(inner(message), CTA_TUPLE_REPLY).filter(|_| these.contains(&flow)) {
-            let mut body = message.payload[..NFGEN].to_vec();
-            push(&mut body, CTA_TUPLE_REPLY | NESTED, reply);
-            deletions.push(request(DELETE, 0, &body));
-        }
-    })?;
+    visit(socket, among, |flow, message| deletions.extend(these.contains(&flow).then(|| deletion(message)).flatten()))?;
     Ok(deletions)
+}
+
+/// Until the deletion, the client may use its port again and reach another backend. Only the reply's tuple tells the two
+/// connections apart: CTA_ID is a hash of the original tuple and of a pointer, which the kernel reuses.
+fn deletion(message: &Message<'_>) -> Option<Vec<u8>> {
+    let mut body = message.payload[..NFGEN].to_vec();
+    push(&mut body, CTA_TUPLE_REPLY | NESTED, attribute(inner(message), CTA_TUPLE_REPLY)?);
+    Some(request(DELETE, 0, &body))
 }

@@ -1,7 +1,7 @@
 //! The host's own namespace: what each network adds to it, and its tables.
 
 use ipnet::IpNet;
-use shoal_common::{NetworkId, Vni, WorkloadId, assignment::NetworkKind};
+use shoal_common::{LinkName, NetworkId, Vni, WorkloadId, assignment::NetworkKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
@@ -15,7 +15,7 @@ use crate::{
     ns::Ns,
     routing::{Lookups, Routing, hold, others::OtherRouting},
     transit::Transit,
-    world::Namespace,
+    world::{Link, LinkKind, Namespace},
 };
 
 pub(super) fn namespace(
@@ -98,11 +98,14 @@ fn barriers(cx: &Context<'_>) -> impl Iterator<Item = Routing> {
 /// Keeps the addresses of the networks' links in the main table, and adds the [`hold`] if this host answers through the tunnel.
 fn guard_routes(cx: &Context<'_>, host: &mut HostBuilder<'_>) {
     let holds = cx.node.tunnel.encrypts() && cx.mesh.as_ref().is_some_and(|mesh| mesh.serves());
-    let OtherRouting { priority, has_rules, .. } = cx.host.routing;
-    if !holds && !has_rules {
+    let OtherRouting { priority, has_rules, has_late_local, .. } = cx.host.routing;
+    if has_late_local || !(holds || has_rules) {
         return;
     }
-    let routed = host.namespace.links.iter().filter(|(_, link)| !link.addresses.is_empty());
+    // A bridge without containers must not take its subnet from a VPN.
+    let masters = BTreeSet::from_iter(host.namespace.links.values().filter_map(|link| link.master.as_ref()));
+    let is_used = |name: &LinkName, link: &Link| link.kind != LinkKind::Bridge || masters.contains(name);
+    let routed = host.namespace.links.iter().filter(|(name, link)| !link.addresses.is_empty() && is_used(name, link));
     let (links, addresses): (Vec<_>, Vec<_>) =
         routed.map(|(name, link)| (name.clone(), link.addresses.clone())).unzip();
     let block = |own: IpNet| Transit::used_blocks().into_iter().find(|it| it.contains(&own)).unwrap_or(own);

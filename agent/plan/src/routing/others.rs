@@ -17,6 +17,7 @@ use crate::ip::Ip;
 const EARLIEST: u32 = 1;
 /// The priorities and tables of the kernel's other two rules.
 const KERNEL_RULES: [(u32, u32); 2] = [(32_766, 254), (32_767, 253)];
+const LOCAL_TABLE: u32 = 255;
 const MARK_SHIFT: u32 = SOURCE_TABLE.trailing_zeros();
 const SOURCE_TABLES_MAX: u32 = SOURCE_TABLE >> MARK_SHIFT;
 
@@ -53,6 +54,8 @@ pub struct OtherRouting {
     pub source_tables: Vec<SourceTable>,
     /// Whether another program has a rule, which may lead away from the main table.
     pub has_rules: bool,
+    /// Whether the rule for the host's own addresses has been moved, as for VRFs. Ours for a link's addresses would hide them.
+    pub has_late_local: bool,
     /// Why some published ports cannot work, if that follows from the rules alone.
     obstacle: Option<String>,
 }
@@ -93,7 +96,14 @@ impl OtherRouting {
             SourceTable { sources, mark: number << MARK_SHIFT, priority, table }
         });
         let has_rules = rules.iter().any(|rule| !KERNEL_RULES.contains(&(rule.priority, rule.table)));
-        Self { priority, source_tables: source_tables.collect(), has_rules, obstacle: earlier.or(surplus) }
+        let has_late_local = rules.iter().any(|rule| rule.table == LOCAL_TABLE);
+        Self {
+            priority,
+            source_tables: source_tables.collect(),
+            has_rules,
+            has_late_local,
+            obstacle: earlier.or(surplus),
+        }
     }
 
     /// The rules that lead marked answers to the source tables.

@@ -24,8 +24,9 @@ nft "table inet strict { chain pre { type filter hook prerouting priority 10
 const VPN: &str = "for v in -4 -6; do ip $v route add blackhole default table 51820
 ip $v rule add not fwmark 51820 table 51820; ip $v rule add table main suppress_prefixlength 0; done";
 
-/// The rule of a Tailscale exit node, whose table has only a default route.
-const EXIT_NODE: &str = "ip route add default via 172.31.0.102 table 52; ip rule add priority 5270 lookup 52";
+/// The rule of a Tailscale exit node, whose table has a default route, and leaves out the LAN.
+const EXIT_NODE: &str = "ip route add default via 172.31.0.102 table 52; ip route add throw 172.31.0.0/24 table 52
+ip rule add priority 5270 lookup 52";
 
 /// A second link with a table of its own. The client 198.51.100.7 is behind it, and only that table leads there.
 const SECOND_LINK: &str = "ip netns add far; ip link add eth1 type veth peer name eth0 netns far
@@ -136,6 +137,25 @@ fn a_connection_from_a_port_does_not_take_it(lab: &Lab) -> anyhow::Result<()> {
     answers(lab, "w2", "http://172.31.0.11:50000/").map(drop)
 }
 
+/// The new firewall tracks connections, and translates none.
+fn a_flow_that_begins_during_a_reload_is_translated_after_it(lab: &Lab) -> anyhow::Result<()> {
+    let count = "table ip seen { chain pre { type filter hook prerouting priority -500; ip saddr 172.31.0.11 udp dport 97 counter; }; }";
+    sh(lab, "w2", &format!("nft '{count}'"))?;
+    let id = sh(lab, "m1", "shoal run -d page idle")?;
+    let send = "use IO::Socket; $s = IO::Socket::INET->new(PeerAddr => q(172.31.0.102:97), Proto => q(udp));
+        for (1..600) { $s->send(1); select undef, undef, undef, 0.1 }";
+    lab.lab(["kill", "m1"])?.success()?;
+    sh(
+        lab,
+        "m1",
+        "nft 'flush ruleset; table inet filter { chain input { type filter hook input priority 0; ct state new accept; }; }'",
+    )?;
+    sh(lab, "m1", &format!("nsenter --net=/run/shoal/netns/{} perl -e '{send}' >/dev/null 2>&1 &", id.trim()))?;
+    soon(lab, "m1", "conntrack -L -p udp --dport 97 | grep UNREPLIED")?;
+    lab.lab(["start", "m1"])?.success()?;
+    soon(lab, "w2", "nft list table ip seen | grep 'packets [1-9]'")
+}
+
 fn containers_are_answered_beside_an_exit_node(lab: &Lab) -> anyhow::Result<()> {
     sh(lab, "w2", "python3 -m http.server -d /run 98 >/dev/null 2>&1 &")?;
     on_both(lab, EXIT_NODE)?;
@@ -155,6 +175,7 @@ fn ports_answer_beside_filters_vpns_and_tables_of_others() -> anyhow::Result<()>
         doctor_notes_a_denied_port_that_is_open(lab)?;
         no_packet_leaves_with_the_address_of_a_container(lab)?;
         containers_are_answered_beside_an_exit_node(lab)?;
+        a_flow_that_begins_during_a_reload_is_translated_after_it(lab)?;
         on_both(lab, STRICT)?;
         all_answer(lab)?;
         a_client_in_the_subnet_of_the_overlay_is_answered(lab)?;
