@@ -86,7 +86,11 @@ pub fn update(mut spec: Spec, u: &Update, networks_gone: &[String]) -> Result<Sp
     update_container(&mut spec.container, u)?;
     spec.forced += u64::from(u.force);
     unpublish(&mut spec.publish, &u.publish_rm)?;
-    add(&mut spec.publish, &published(&u.publish_add)?);
+    let ports = published(&u.publish_add)?;
+    // A port that gets an address no longer has all of them.
+    spec.publish
+        .retain(|old| !ports.iter().any(|new| new.host_ip.is_some() && Publish { host_ip: None, ..*new } == *old));
+    add(&mut spec.publish, &ports);
     for text in &u.route_rm {
         let (host, path) = text.parse().map(|it: Route| (it.host, it.path)).or_else(|_| split_address(text))?;
         remove(&mut spec.routes, |it| it.host == host && it.path == path, "route-rm", format!("route {host}{path}"))?;

@@ -3,7 +3,7 @@
 
 use shoal_common::{
     Level, Name, label,
-    port::{Protocol, Publish},
+    port::{Protocol, Publish, PublishMode},
     route::{Guard, Route, nearest},
     service::ServiceSpec,
 };
@@ -41,9 +41,7 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
         let is_deployed = is_deploy && named.contains(&&spec.name);
         let had = |port: &Publish| old.iter().any(|old| old.name == spec.name && old.publish.contains(port));
         let unbound = spec.publish.iter().filter(|port| port.host_ip.is_none());
-        lines.extend(
-            unbound.filter(|port| is_deployed || adds_route || !had(port)).take(1).map(|port| of_port(spec, port)),
-        );
+        lines.extend(of_ports(spec, &Vec::from_iter(unbound.filter(|port| is_deployed || adds_route || !had(port)))));
         for route in &spec.routes {
             let Some(above) = guarded_above(&after, &all_routes, route) else { continue };
             let was_open = !is_added(route) && before.guard_at(route).is_some_and(|guard| guard.is_open());
@@ -64,7 +62,10 @@ fn are_together(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 
 /// The guarded route that would get the requests for this one, if this one has no guard and leads to tasks.
 fn guarded_above<'r>(state: &State, all: &[&'r Route], route: &Route) -> Option<&'r Route> {
-    let others = Vec::from_iter(all.iter().copied().filter(|it| it.host == route.host && it.path != route.path));
+    let is_open_redirect = |it: &Route| it.options.redirect.is_some() && it.options.guard.is_open();
+    // A path of a name without other routes lies below those of its wildcard. A whole name does not.
+    let is_other = |it: &&Route| if it.host == route.host { it.path != route.path } else { !route.path.is_empty() };
+    let others = Vec::from_iter(all.iter().copied().filter(is_other).filter(|it| !is_open_redirect(it)));
     let above = nearest(&others, route).filter(|_| route.options.redirect.is_none())?;
     (state.guard_at(route)?.is_open() && !admits_everybody(&state.guard_at(above)?)).then_some(above)
 }
@@ -74,15 +75,24 @@ fn admits_everybody(guard: &Guard) -> bool {
         && (guard.allowed.is_empty() || guard.allowed.iter().filter(|net| net.prefix_len() == 0).count() == 2)
 }
 
-fn of_port(spec: &ServiceSpec, port: &Publish) -> String {
-    let published = port.published.map(|port| port.to_string()).unwrap_or_default();
-    let protocol = if port.protocol == Protocol::Tcp { String::new() } else { format!("/{}", port.protocol) };
-    let rest = format!("{published}:{}{protocol}", port.target);
-    format!(
-        "service {} publishes its port {} without an address, beside a route: remove the port, or write \"127.0.0.1:{rest}\" for \
-         its hosts alone, or \"0.0.0.0:{rest}\" and \"[::]:{rest}\" for everybody",
-        spec.name, port.target
-    )
+fn of_ports(spec: &ServiceSpec, ports: &[&Publish]) -> Option<String> {
+    let Publish { published, target, protocol, mode, host_ip: _ } = **ports.first()?;
+    let published = published.map(|port| port.to_string()).unwrap_or_default();
+    let protocol = if protocol == Protocol::Tcp { String::new() } else { format!("/{protocol}") };
+    let [own, v4, v6] = ["127.0.0.1", "0.0.0.0", "[::]"].map(|ip| match mode {
+        PublishMode::Ingress => format!("\"{ip}:{published}:{target}{protocol}\""),
+        // The short form has no mode.
+        PublishMode::Host => format!("an entry with host_ip: \"{}\"", ip.trim_matches(['[', ']'])),
+    });
+    let which = match ports.len() {
+        1 => format!("its port {target}"),
+        count => format!("{count} ports"),
+    };
+    Some(format!(
+        "service {} publishes {which} without an address, beside a route: remove what is not needed, and give each other port an \
+         address, as in {own} for the hosts alone, or {v4} and {v6} for everybody (only shoal sends it, docker does not)",
+        spec.name
+    ))
 }
 
 fn of_route(route: &Route, above: &Route) -> String {
@@ -98,13 +108,13 @@ fn of_route(route: &Route, above: &Route) -> String {
 mod tests {
     use super::*;
     use crate::fixture::{cluster, create, spec};
-    use shoal_common::{port::PublishMode, service::Mode};
+    use shoal_common::service::Mode;
 
     /// `what` is a route, or the address of a port. The part of the name before `_` is its stack.
     fn service(name: &str, what: &str) -> ServiceSpec {
         let mut spec = ServiceSpec { name: name.parse().unwrap(), ..spec(Mode::Global) };
         spec.labels.extend(name.split_once('_').map(|(stack, _)| (label::STACK.to_owned(), stack.to_owned())));
-        for word in what.split(' ') {
+        for word in what.split_whitespace() {
             let (protocol, mode, host_ip) = (Protocol::Tcp, PublishMode::Ingress, word.parse().ok());
             match word.parse() {
                 Ok(route) if word.contains("a.example") => spec.routes.push(route),
@@ -138,7 +148,7 @@ mod tests {
             (&[("shop_web", open)], ("shop_db", "any"), port),
             (&[("shop_db", "any")], ("shop_web", open), port),
             (&[("shop_web", open)], ("bank_db", "any"), ""),
-            (&[("shop_web", open), ("shop_db", "any")], ("shop_mail", "127.0.0.2"), ""),
+            (&[("shop_web", open), ("shop_db", "any")], ("shop_mail", ""), ""),
             (&[("shop_web", guarded)], ("shop_api", api), route),
             (&[("shop_web", guarded)], ("bank_api", api), route),
             (&[("shop_api", api)], ("shop_web", guarded), route),
