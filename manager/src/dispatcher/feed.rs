@@ -173,7 +173,7 @@ impl Feed {
         let mut ingress_patches = Vec::new();
         rest.ingress.upsert.retain(|service, new| {
             let Some(old) = had.ingress.get(service) else { return true };
-            let changed = self.ingress.between(*service, old, new);
+            let changed = self.ingress.between(*service, old, new, &had.ingress_nodes);
             departs |= changed.departs;
             changed.patch.map(|patch| ingress_patches.push(patch)).is_none()
         });

@@ -23,9 +23,17 @@ pub(super) struct Changed {
     pub(super) departs: bool,
 }
 
-/// Each change with its old and its new row. A weak pointer keeps the address of a row, but not its content.
 #[derive(Debug, Default)]
-pub(super) struct IngressChanges(Mutex<VecDeque<([Weak<IngressAssignment>; 2], Changed)>>);
+pub(super) struct IngressChanges(Mutex<VecDeque<Kept>>);
+
+#[derive(Debug)]
+struct Kept {
+    /// The old and the new row. A weak pointer keeps the address of a row, but not its content.
+    rows: [Weak<IngressAssignment>; 2],
+    /// The hosts of the mesh that the receivers know. They know all of them, or none.
+    known: IngressNodes,
+    changed: Changed,
+}
 
 impl IngressChanges {
     pub(super) fn between(
@@ -33,17 +41,21 @@ impl IngressChanges {
         service: ServiceId,
         old: &Arc<IngressAssignment>,
         new: &Arc<IngressAssignment>,
+        known: &IngressNodes,
     ) -> Changed {
         let (rows, mut kept) = ([old, new].map(Arc::downgrade), self.0.lock());
-        if let Some((_, changed)) =
-            kept.iter().rev().find(|([from, to], _)| from.ptr_eq(&rows[0]) && to.ptr_eq(&rows[1]))
-        {
-            return changed.clone();
+        let is_same = |it: &&Kept| {
+            it.rows.iter().zip(&rows).all(|(a, b)| a.ptr_eq(b))
+                && (it.known.ptr_eq(known) || (it.known.is_empty() && known.is_empty()))
+        };
+        if let Some(same) = kept.iter().rev().find(is_same) {
+            return same.changed.clone();
         }
-        let patch = IngressPatch::between(old, new).map(|patch| ingress_patch(service, patch));
+        let patch = IngressPatch::between(old, new).map(|patch| ingress_patch(service, patch, known));
         let changed = Changed { patch, departs: loses_backends(old, Some(new)) };
-        kept.push_back((rows, changed.clone()));
-        while kept.len() > KEPT || kept.iter().flat_map(|(_, it)| &it.patch).map(Bytes::len).sum::<usize>() > KEPT_BYTES
+        kept.push_back(Kept { rows, known: known.clone(), changed: changed.clone() });
+        while kept.len() > KEPT
+            || kept.iter().flat_map(|it| &it.changed.patch).map(Bytes::len).sum::<usize>() > KEPT_BYTES
         {
             kept.pop_front();
         }

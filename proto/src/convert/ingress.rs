@@ -38,6 +38,7 @@ pub(super) fn ingress_host_entry((node, h): (NodeId, IngressHost)) -> pb::Ingres
         seated: h.mesh.map(|backend| mesh_peer_entry((node, backend.to))),
         has_v4: h.mesh.is_some_and(|backend| backend.has_v4),
         has_v6: h.mesh.is_some_and(|backend| backend.has_v6),
+        is_entry: false,
     }
 }
 
