@@ -87,7 +87,10 @@ pub(crate) fn replace(
     let was_missing =
         ns.ns == Ns::Host && family == Family::Inet && !nftables::tables(&mut ns.filter())?.contains(&key);
     apply(ns, table::replace(key.0, family.table(), Some(chains)), Some((key, made)), true)?;
-    if was_missing { flows::forget_untranslated(ns) } else { Ok(()) }
+    if was_missing && let Err(why) = flows::forget_untranslated(ns) {
+        tracing::warn!(%why, "cannot delete the connections that began while this host had no table");
+    }
+    Ok(())
 }
 
 /// An edit that turns one table into another.

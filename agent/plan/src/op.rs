@@ -353,7 +353,11 @@ impl Op {
         match self {
             Op::HandOver { ns, .. } => earlier.ns() == *ns,
             Op::AddRouting { routing, .. } if routing.needs_table() => {
-                matches!(earlier, Op::ReplaceTable { ns: Ns::Host, .. } | Op::ChangeTable { ns: Ns::Host, .. })
+                matches!(
+                    earlier,
+                    Op::ReplaceTable { ns: Ns::Host, family: Family::Inet, .. }
+                        | Op::ChangeTable { ns: Ns::Host, family: Family::Inet, .. }
+                )
             }
             _ => self.is_about_forwarding() && earlier.is_about_forwarding(),
         }

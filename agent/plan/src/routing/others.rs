@@ -96,7 +96,7 @@ impl OtherRouting {
             SourceTable { sources, mark: number << MARK_SHIFT, priority, table }
         });
         let has_rules = rules.iter().any(|rule| !KERNEL_RULES.contains(&(rule.priority, rule.table)));
-        let has_late_local = rules.iter().any(|rule| rule.table == LOCAL_TABLE);
+        let has_late_local = rules.iter().any(|rule| rule.table == LOCAL_TABLE && rule.selects == Selects::All);
         Self {
             priority,
             source_tables: source_tables.collect(),
@@ -154,6 +154,12 @@ mod tests {
         assert_eq!(OtherRouting::of(&[rule(32_766, Selects::All, 254)]), OtherRouting::default());
         assert_eq!(OtherRouting::of(&[rule(5210, Selects::Some, 254)]).priority, Routing::ARRIVING);
         assert_eq!(OtherRouting::of(&[rule(1, Selects::Some, 9)]).condition(&BTreeMap::new()), None);
+    }
+
+    #[test]
+    fn only_a_rule_for_all_packets_can_stand_for_the_local_one() {
+        let has_late_local = |selects| OtherRouting::of(&[rule(100, selects, LOCAL_TABLE)]).has_late_local;
+        assert_eq!([Selects::All, Selects::Some].map(has_late_local), [true, false]);
     }
 
     #[test]
