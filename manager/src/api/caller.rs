@@ -118,10 +118,11 @@ impl CallerState {
         texts.into_iter().filter(|text| !text.is_empty()).for_each(|text| self.hidden().redact(text));
     }
 
-    /// Like [`Self::redact`], for texts that may quote the health check of any service that the caller sees.
+    /// Like [`Self::redact`], for texts that may quote the health check of any service or container that the caller sees.
     pub(crate) fn redact_quotes<'t>(&self, texts: impl IntoIterator<Item = &'t mut String>) {
-        let may_deploy = |service: &Service| self.rights().has(Right::Deploy, service.into());
-        let sight = Sight::of(self.principal, || self.services.values().all(may_deploy));
+        let seen =
+            || self.services.values().map(Object::from).chain(self.containers.values().map(|it| it.as_ref().into()));
+        let sight = Sight::of(self.principal, || seen().all(|object| self.rights().has(Right::Deploy, object)));
         for text in texts {
             sight.narrow_message(text);
             self.redact([text]);
