@@ -4,7 +4,7 @@
 use shoal_common::{
     Level, Name, label,
     port::{Protocol, Publish, PublishMode},
-    route::{Guard, Route, nearest},
+    route::{Guard, Route, is_below, nearest},
     service::ServiceSpec,
 };
 use shoal_state::{Command, State};
@@ -63,8 +63,11 @@ fn are_together(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 /// The guarded route that would get the requests for this one, if this one has no guard and leads to tasks.
 fn guarded_above<'r>(state: &State, all: &[&'r Route], route: &Route) -> Option<&'r Route> {
     let is_open_redirect = |it: &Route| it.options.redirect.is_some() && it.options.guard.is_open();
-    // A path of a name without other routes lies below those of its wildcard. A whole name does not.
-    let is_other = |it: &&Route| if it.host == route.host { it.path != route.path } else { !route.path.is_empty() };
+    let covers =
+        |it: &&Route| it.host == route.host && it.path != route.path && is_below(route.path.as_bytes(), &it.path);
+    // A path that no route of its name covers lies below those of the wildcard. A whole name does not.
+    let is_covered = route.path.is_empty() || all.iter().any(covers);
+    let is_other = |it: &&Route| if is_covered { covers(it) } else { it.host != route.host };
     let others = Vec::from_iter(all.iter().copied().filter(is_other).filter(|it| !is_open_redirect(it)));
     let above = nearest(&others, route).filter(|_| route.options.redirect.is_none())?;
     (state.guard_at(route)?.is_open() && !admits_everybody(&state.guard_at(above)?)).then_some(above)
@@ -107,8 +110,11 @@ fn of_route(route: &Route, above: &Route) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture::{cluster, create, spec};
-    use shoal_common::service::Mode;
+    use crate::fixture::{apply, cluster, create, spec};
+    use shoal_common::{
+        file::{Content, FileKind},
+        service::Mode,
+    };
 
     /// `what` is a route, or the address of a port. The part of the name before `_` is its stack.
     fn service(name: &str, what: &str) -> ServiceSpec {
@@ -126,6 +132,11 @@ mod tests {
 
     fn said(present: &[(&str, &str)], (name, what): (&str, &str)) -> String {
         let mut before = cluster();
+        let (kind, tls, content) = (FileKind::Secret, "tls".parse().unwrap(), Content(vec![0]));
+        apply(
+            &mut before,
+            Command::CreateFile { kind, name: tls, labels: Default::default(), content, template: false },
+        );
         for (name, what) in present {
             create(&mut before, service(name, what));
         }
@@ -138,6 +149,7 @@ mod tests {
     fn a_change_leaves_nothing_public_by_omission_and_answers_for_nothing_else() {
         let (open, api) = ("a.example:80", "a.example/api:80");
         let guarded = "host=a.example,port=80,allow=192.0.2.0/24";
+        let wildcard = "host=*.a.example,port=80,cert=tls,allow=192.0.2.0/24";
         let everybody = "host=a.example,path=/api,port=80,allow=0.0.0.0/0,allow=::/0";
         let (port, route) = ("127.0.0.1:6379:6379", "allow=0.0.0.0/0,allow=::/0");
         for (present, change, expected) in [
@@ -154,6 +166,9 @@ mod tests {
             (&[("shop_api", api)], ("shop_web", guarded), route),
             (&[("bank_api", api)], ("shop_web", guarded), ""),
             (&[("shop_web", guarded)], ("shop_api", everybody), ""),
+            (&[("shop_web", wildcard)], ("shop_api", "x.a.example/api:80 x.a.example/v2:80"), route),
+            (&[("shop_web", wildcard)], ("shop_api", "x.a.example:80"), ""),
+            (&[("shop_web", wildcard)], ("shop_api", "host=x.a.example,redirect=b.example x.a.example/api:80"), ""),
             (&[("shop_web", guarded), ("shop_api", everybody)], ("shop_v2", "a.example/api/v2:80"), ""),
             (&[("shop_web", guarded)], ("shop_old", "host=a.example,path=/old,redirect=b.example"), ""),
         ] {
