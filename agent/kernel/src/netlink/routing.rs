@@ -50,6 +50,7 @@ const FRA_FWMASK: u16 = 16;
 const FRA_PROTOCOL: u16 = 21;
 
 const RT_TABLE_MAIN: u32 = 254;
+const RT_TABLE_LOCAL: u32 = 255;
 /// Our rules and routes claim to come from the kernel, because systemd-networkd deletes all others that it did not create.
 const RTPROT_KERNEL: u8 = 2;
 
@@ -119,13 +120,14 @@ fn destination(head: &[u8], attributes: &[u8]) -> Option<IpNet> {
 pub(crate) fn others(socket: &mut Socket) -> Result<Vec<OtherRule>, Refusal> {
     let mut found = Vec::new();
     for ip in Ip::BOTH {
+        let mut has_local = false;
         dump(socket, RTM_GETRULE, &header(ip, 0, 0), |head, attributes| {
-            // The kernel's first rule, for local addresses, has no priority.
-            if let Some(priority) =
-                number(attributes, FRA_PRIORITY).filter(|_| our_rule(ip, head, attributes).is_none())
-            {
-                let table = number(attributes, RTA_TABLE).unwrap_or(0);
-                found.push(OtherRule { priority, selects: selects(head, attributes), table });
+            let table = number(attributes, RTA_TABLE).unwrap_or(0);
+            match number(attributes, FRA_PRIORITY) {
+                // The kernel's first rule has no priority. After it, another one for local addresses finds nothing.
+                None => has_local |= table == RT_TABLE_LOCAL,
+                Some(_) if (has_local && table == RT_TABLE_LOCAL) || our_rule(ip, head, attributes).is_some() => {}
+                Some(priority) => found.push(OtherRule { priority, selects: selects(head, attributes), table }),
             }
         })?;
     }

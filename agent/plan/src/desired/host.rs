@@ -115,6 +115,8 @@ fn guard_routes(cx: &Context<'_>, host: &mut HostBuilder<'_>) {
         if holds && block.addr().is_ipv4() && !block.contains(&cx.local_address()) {
             host.namespace.routing.extend(hold::of_block(block, priority));
             host.table.held.get_or_insert_default().insert(block);
+            // For packets with another program's mark, which are not hidden.
+            host.namespace.routing.extend(has_rules.then_some(Routing::Confining(block, Lookups::All, priority + 2)));
         } else if has_rules {
             host.namespace.routing.insert(Routing::Confining(block, Lookups::All, priority));
         }

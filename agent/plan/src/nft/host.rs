@@ -157,11 +157,11 @@ fn answers(tables: &[SourceTable], pools: &BTreeSet<IpNet>) -> Vec<Rule> {
     rules
 }
 
-/// Gets the containers' packets past the [hold](crate::routing::hold). What leaves with a mark keeps it as it is, because
-/// another program's routing rule may compare all of its bits.
+/// Gets the containers' packets past the [hold](crate::routing::hold). A packet with a mark keeps it as it is, because
+/// another program's rule may compare all of its bits.
 fn release(of: &HostRules, hidden: &BTreeSet<IpNet>) -> Vec<Rule> {
     let mark = || Action::Mark(ARRIVES);
-    let mut rules = Vec::from_iter(hidden.iter().map(|block| rule([Match::ToNet(*block)], mark())));
+    let mut rules = Vec::from_iter(hidden.iter().map(|block| rule([Match::ToNet(*block), Match::Unmarked], mark())));
     rules.push(rule([Match::In(mesh::link())], Action::Accept));
     let leaving = |from| rule([Match::In(from), Match::Unmarked], mark());
     rules.push(leaving(uplinks()));

@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::{Routing, SOURCE_TABLE};
 use crate::ip::Ip;
 
-/// The kernel's own rule for local addresses has the priority 0, and Shoal needs two after it.
+/// The kernel's own rule for local addresses has the priority 0, and Shoal needs at least two after it.
 const EARLIEST: u32 = 1;
 /// The priorities and tables of the kernel's other two rules.
 const KERNEL_RULES: [(u32, u32); 2] = [(32_766, 254), (32_767, 253)];
@@ -49,7 +49,7 @@ pub struct SourceTable {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OtherRouting {
-    /// The priority of Shoal's first rule. The second has the next one.
+    /// The priority of Shoal's first rule. The others have the next two.
     pub priority: u32,
     pub source_tables: Vec<SourceTable>,
     /// Whether another program has a rule, which may lead away from the main table.
@@ -69,7 +69,7 @@ impl Default for OtherRouting {
 impl OtherRouting {
     pub fn of(rules: &[OtherRule]) -> Self {
         let first = rules.iter().map(|rule| rule.priority).min().unwrap_or(u32::MAX);
-        let priority = first.saturating_sub(2).clamp(EARLIEST, Routing::ARRIVING);
+        let priority = first.saturating_sub(3).clamp(EARLIEST, Routing::ARRIVING);
         let mut tables: BTreeMap<u32, (u32, Vec<IpNet>)> = BTreeMap::new();
         for rule in rules {
             if let Selects::From(block) = rule.selects {

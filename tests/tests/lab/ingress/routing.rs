@@ -26,7 +26,7 @@ ip $v rule add not fwmark 51820 table 51820; ip $v rule add table main suppress_
 
 /// The rule of a Tailscale exit node, whose table has a default route, and leaves out the LAN.
 const EXIT_NODE: &str = "ip route add default via 172.31.0.102 table 52; ip route add throw 172.31.0.0/24 table 52
-ip rule add priority 5270 lookup 52";
+ip rule add priority 5270 lookup 52; ip rule add priority 1000 lookup local";
 
 /// A second link with a table of its own. The client 198.51.100.7 is behind it, and only that table leads there.
 const SECOND_LINK: &str = "ip netns add far; ip link add eth1 type veth peer name eth0 netns far
@@ -79,7 +79,6 @@ fn a_client_in_the_subnet_of_the_overlay_is_answered(lab: &Lab) -> anyhow::Resul
         .try_for_each(|url| soon(lab, "w2", &format!("curl -sS -m 2 --interface 10.77.0.77 {url}")))
 }
 
-/// The rule is that of the guide.
 fn a_ban_by_port_holds_on_each_host(lab: &Lab) -> anyhow::Result<()> {
     let ban = "FORWARD -s 172.31.0.102 -p tcp -m conntrack --ctorigdstport 8080 -j REJECT";
     on_both(lab, &format!("iptables -I {ban}"))?;
@@ -87,13 +86,15 @@ fn a_ban_by_port_holds_on_each_host(lab: &Lab) -> anyhow::Result<()> {
     on_both(lab, &format!("iptables -D {ban}"))
 }
 
-/// As after `ufw deny 8080`.
-fn doctor_notes_a_denied_port_that_is_open(lab: &Lab) -> anyhow::Result<()> {
-    let deny = "INPUT -p tcp --dport 8080 -j DROP";
-    sh(lab, "w1", &format!("iptables -I {deny}"))?;
-    soon(lab, "m1", "shoal doctor >/run/doctor 2>&1; grep PortUnfiltered /run/doctor; grep 8080/tcp /run/doctor")?;
+/// The firewall drops by a mark that it compares whole. w1 has the routing rules that hold packets back.
+fn a_mark_of_the_firewall_stays_as_it_is(lab: &Lab) -> anyhow::Result<()> {
+    let chain = |hook, rule| format!("chain {hook} {{ type filter hook {hook} priority mangle; {rule}; }}");
+    let (mark, judge) = (chain("prerouting", "tcp dport 8080 meta mark set 1"), chain("forward", "meta mark 1 drop"));
+    sh(lab, "w1", &format!("ip rule | grep -q blackhole; nft 'table inet marks {{ {mark}; {judge}; }}'"))?;
+    ensure!(ask(lab, "w2", URLS[2]).is_err(), "a marked client is answered");
+    sh(lab, "w1", "nft flush chain inet marks forward")?;
     ask(lab, "w2", URLS[2])?;
-    sh(lab, "w1", &format!("iptables -D {deny}")).map(drop)
+    sh(lab, "w1", "nft delete table inet marks").map(drop)
 }
 
 /// The server never closes. So the container's FIN comes when the host has forgotten the connection.
@@ -162,7 +163,7 @@ fn containers_are_answered_beside_an_exit_node(lab: &Lab) -> anyhow::Result<()> 
     let fetch = "timeout 3 wget -qO- http://172.31.0.102:98/";
     soon(lab, "m1", &format!("shoal run --rm page {fetch}"))?;
     soon(lab, "m1", &format!("shoal exec web.1 {fetch}"))?;
-    on_both(lab, "ip rule del priority 5270")?;
+    on_both(lab, "ip rule del priority 5270; ip rule del priority 1000")?;
     soon(lab, "m1", "! ip rule | grep 172.17")
 }
 
@@ -172,7 +173,7 @@ fn ports_answer_beside_filters_vpns_and_tables_of_others() -> anyhow::Result<()>
         the_host_can_broadcast(lab)?;
         a_connection_from_a_port_does_not_take_it(lab)?;
         a_ban_by_port_holds_on_each_host(lab)?;
-        doctor_notes_a_denied_port_that_is_open(lab)?;
+        a_mark_of_the_firewall_stays_as_it_is(lab)?;
         no_packet_leaves_with_the_address_of_a_container(lab)?;
         containers_are_answered_beside_an_exit_node(lab)?;
         a_flow_that_begins_during_a_reload_is_translated_after_it(lab)?;
