@@ -100,6 +100,9 @@ missing_for_test() {
     # The guide to VPNs, on kernels with and without WireGuard.
     have wg-quick || echo wireguard-tools
     have wireguard-go || echo wireguard-go
+    # For firewalld, whose own package is only unpacked.
+    have dbus-daemon || echo dbus-daemon
+    for module in dbus gi nftables; do /usr/bin/python3 -c "import $module" 2>/dev/null || echo python3-$module; done
     # The page of `shoal ui`.
     have chromium || echo chromium
     have chromedriver || echo chromium-driver
@@ -143,7 +146,7 @@ install_packages() {
     apt-get update -qq && apt-get install -y -qq --no-install-recommends "$@" >/dev/null
 }
 
-# The packages of Docker, of its registry, of sshd, PostgreSQL, Prometheus, nginx and HAProxy would start their services on this
+# The packages of Docker, of its registry, of sshd, PostgreSQL, Prometheus, nginx, HAProxy and the firewalls would start their services on this
 # machine, and Docker would change its firewall. The tests only need the programs.
 docker_files=$deps_repo/target/docker
 PATH=$PATH:$docker_files/usr/sbin:$docker_files/usr/bin
@@ -184,7 +187,12 @@ unpack_for_test() {
     have promtool && have prometheus || unpack prometheus || return
     have promtool || unpack promtool || return
     can_run nginx || unpack nginx || return
-    can_run haproxy || unpack haproxy
+    can_run haproxy || unpack haproxy || return
+    # A test lays this directory over a lab host's own files.
+    local docker_files=$deps_repo/target/firewalls
+    [ -e "$docker_files/usr/sbin/ufw" ] || unpack ufw || return
+    [ -e "$docker_files/usr/bin/fail2ban-client" ] || unpack fail2ban || return
+    [ -e "$docker_files/usr/sbin/firewalld" ] || { unpack python3-firewall && unpack firewalld; }
 }
 
 # Downloads rustup from the server of the toolchains, so that no other server is needed, and checks its digest.

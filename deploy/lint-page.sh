@@ -17,7 +17,7 @@ fi
 
 test=(--no-cache --quiet --line-length 120 "$PWD/tests/tests/lab/ui/browser.py" "$PWD/tests/bench/picture.py"
     "$PWD/tests/tests/lab/shapes/shapes.py" "$PWD/tests/scripts/delay.py" "$PWD/tests/scripts/slow-link.py"
-    "$PWD/tests/testdata/surroundings/judge.py" "$PWD/tests/tests/lab/edge"
+    "$PWD/tests/testdata/surroundings/judge.py" "$PWD/tests/tests/lab/edge" "$PWD/tests/tests/lab/ingress"
     "$PWD/tests/testdata/edge" "$PWD/tests/scripts/projects" "$PWD/tests/testdata/projects")
 # Biome and tsc read their settings from the current directory.
 cd cli/src/ui || exit

@@ -115,6 +115,8 @@ impl Agent {
                 .filter(|ip| *ip != membership.description.vtep),
             underlay_mtu: membership.description.underlay_mtu,
             is_unfiltered: false,
+            // No port may open because the rules could not be read.
+            admission: shoal_plan::admission::Admission::ByInputRules,
             keeps_idle: false,
             rewrites: false,
             has_ipv6: std::path::Path::new("/proc/sys/net/ipv6").exists(),

@@ -65,12 +65,20 @@ pub(crate) fn internal() -> Option<ExitCode> {
             }
         }
         shoal_client::servers::probe::VERB => status(probe::run()),
+        shoal_agent::closing::VERB => status(closing_ports()),
         shoal_tunnel::VERB => shoal_tunnel::main(argv),
         shoal_daemon::plugin::docker::VERB => shoal_daemon::plugin::docker::main(argv),
         lab::init::VERB => lab::init::main(argv),
         lab::enter::VERB => lab::enter::main(argv),
         _ => return None,
     })
+}
+
+fn closing_ports() -> Result<(), Failure> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let _context = runtime.enter();
+    let lines = shoal_agent::closing::lines().map_err(|e| Failure::new(Exit::General, shoal_common::chain(&e)))?;
+    lines.into_iter().try_for_each(out::line)
 }
 
 fn proxy(words: &[OsString]) -> Option<ExitCode> {

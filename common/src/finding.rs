@@ -200,11 +200,10 @@ codes! {
         "change the rule that the message names, or publish the port only at the address where it is meant to answer; \
          if it names another host, look there for a firewall, a reverse path filter or a routing rule that drops the \
          packets of the link shxfff";
-    PortUnfiltered: Note,
-        "A published port is open to other machines although the host's input rules deny it. Its connections are forwarded to a \
-         container, so rules such as 'ufw deny' do not apply to them.",
-        "if the port should be closed, publish it at 127.0.0.1 or not at all, or drop it in the chain FORWARD; if it should be \
-         open, allow it in the firewall of HOST";
+    ModuleMissing: Warning,
+        "The kernel of a host with input rules cannot apply them to each client of a published port. A port is closed to all \
+         other machines if the rules refuse an unknown client for certain, and open to all of them otherwise.",
+        "install the distribution's own kernel with all its modules; on Red Hat's, that includes kernel-modules-extra";
     PathBroken: Error,
         "Packets of an overlay leave one host, and do not reach the other, or do not come back.",
         "let UDP port 4789 (or the cluster's own data path port) pass between these hosts in every firewall and security \

@@ -21,7 +21,7 @@ use crate::{
     namespace::Namespace,
     namespaces::Namespaces,
     netlink::{
-        Refusal, Socket,
+        Refusal, Socket, reentry,
         request::{self, VethEnd},
         route, routing,
     },
@@ -300,6 +300,12 @@ impl Run<'_> {
             }
             Op::AddRouting { routing, .. } => self.put(at, routing::add(routing, None)),
             Op::DelRouting { routing, .. } => self.put(at, routing::delete(routing)),
+            Op::AddReentry { index, .. } | Op::DelReentry { index, .. } => {
+                self.settle();
+                let Some(namespace) = self.namespace(op)? else { return Ok(()) };
+                let change = if takes_away(op) { reentry::delete } else { reentry::add };
+                Ok(change(&mut namespace.route(), *index)?)
+            }
             Op::ReplaceTable { family, chains, digest, leads, .. } => {
                 self.settle();
                 let Some(namespace) = self.namespace(op)? else { return Ok(()) };

@@ -1,24 +1,29 @@
 //! The firewalls of other programs. Those in nftables are read over netlink. The legacy version of `iptables` has tables
 //! of its own, which only its program can read. Each firewall is changed by its own program.
 
+use nix::libc::NETLINK_ROUTE;
 use shoal_plan::{
-    Firewall, FirewallAccess,
-    firewall::{self, Rule, Ruleset},
-    nft::Ip,
+    Firewall, FirewallAccess, Ns,
+    firewall::{self, Inlets, Rule, Ruleset},
+    names,
+    nft::{Family, Ip, allow_fragments, readmit},
 };
 use std::{
     collections::BTreeMap,
     fs,
     io::{self, Write},
     os::unix::fs::FileExt,
+    path::PathBuf,
     process::{Command, Output, Stdio},
 };
 
 use crate::{
+    error::Error,
     namespace::Namespace,
-    netlink::{Refusal, nftables, ruleset},
-    nft,
-    ours::{FIREWALLD, is_our_table},
+    netlink::{Refusal, Socket, nftables, reentry, route, ruleset},
+    netns, nft,
+    observe::address_of,
+    ours::{FIREWALLD, is_our_table, is_ours},
 };
 
 /// How long to wait for another program that changes a legacy table.
@@ -50,11 +55,56 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, FirewallAcces
     Ok(found)
 }
 
-/// All tables of other programs that filter what this host forwards or receives.
+/// All tables of other programs that filter packets.
 pub(crate) fn foreign(ns: &Namespace) -> Result<Vec<Ruleset>, Refusal> {
     let mut tables = ruleset::filters(&mut ns.filter(), |table| !is_our_table(table))?;
     tables.extend(legacy(ns).into_iter().filter_map(|(_, table)| table));
     Ok(tables)
+}
+
+/// The host's own links to other machines.
+pub(crate) fn inlets(ns: &Namespace) -> Result<Inlets, Refusal> {
+    let mut links = route::links(&mut ns.route())?;
+    links.retain(|link| !is_ours(link));
+    let addresses = route::addresses(&mut ns.route())?;
+    let inlet = |index| {
+        let name = route::name(links.iter().find(|link| link.header.index == index)?)?.parse().ok()?;
+        let own = addresses.iter().filter(|address| address.header.index == index);
+        Some((name, own.filter_map(|address| address_of(Ns::Host, address)).collect()))
+    };
+    Ok(route::inlets(&links).filter_map(inlet).collect())
+}
+
+/// Checks that the kernel can send a packet [through the input rules](shoal_plan::admission) and back.
+pub(crate) fn readmits(ns: &Namespace) -> Result<(), Refusal> {
+    let links = [(names::uplink(), 1)].into();
+    let has_ipv6 = fs::exists("/proc/sys/net/ipv6")?;
+    for ip in Ip::BOTH.into_iter().filter(|ip| *ip == Ip::V4 || has_ipv6) {
+        nft::can(ns, Family::Admit(ip), &readmit(ip, &links, true).chains)?;
+    }
+    nft::can(ns, Family::Loopback, &allow_fragments().chains)?;
+    netns::in_scratch(|| reentry::attempt(&mut Socket::open(NETLINK_ROUTE)?))?
+}
+
+/// What decides who reaches the published ports of a host.
+#[derive(Debug)]
+pub struct Survey {
+    /// The tables of other programs.
+    pub tables: Vec<Ruleset>,
+    /// The chain of Shoal's table that translates published ports.
+    pub own: Ruleset,
+    pub inlets: Inlets,
+}
+
+/// Reads the calling thread's namespace, and leaves the files of its daemon alone. It needs a tokio runtime.
+pub fn survey() -> Result<Survey, Error> {
+    let read = || {
+        let runtime = tokio::runtime::Handle::current();
+        let ns = Namespace::open(Ns::Host, None, netns::own()?, PathBuf::new(), &Default::default(), &runtime)?;
+        let own = ruleset::only_chain(&mut ns.filter(), nftables::INET, names::TABLE, "pre")?;
+        Ok(Survey { tables: foreign(&ns)?, own, inlets: inlets(&ns)? })
+    };
+    read().map_err(|source| Error::Observe { ns: Ns::Host, what: "firewalls", source })
 }
 
 /// Reads the `filter` tables of legacy `iptables`. A table is `None` if its program is missing. Only existing tables

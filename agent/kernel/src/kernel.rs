@@ -3,7 +3,12 @@
 use parking_lot::Mutex;
 use shoal_common::NetworkId;
 use shoal_common::{Mtu, WorkloadId, assignment::GuestAssignment, guest::GuestSpec};
-use shoal_plan::{Backend, Flow, Ns, Op, World, announcements, capacity::Capacity, firewall::Ruleset, nft::Family};
+use shoal_plan::{
+    Backend, Flow, Ns, Op, World, announcements,
+    capacity::Capacity,
+    firewall::{Inlets, Ruleset},
+    nft::Family,
+};
 use std::{
     collections::BTreeSet,
     io,
@@ -255,11 +260,24 @@ impl Kernel {
         blocking(move || Ok(underlay::facts(&mut inner.host().route(), advertise, local, is_ours)?)).await
     }
 
-    /// The rules of other programs for what this host forwards or receives.
+    /// The rules of other programs that filter this host's packets.
     pub async fn foreign_rules(&self) -> Result<Vec<Ruleset>, Error> {
         let inner = self.inner.clone();
         let failed = |source| Error::Observe { ns: Ns::Host, what: "firewalls", source };
         blocking(move || firewall::foreign(inner.host()).map_err(failed)).await
+    }
+
+    /// The host's own links to other machines.
+    pub async fn inlets(&self) -> Result<Inlets, Error> {
+        let inner = self.inner.clone();
+        let failed = |source| Error::Observe { ns: Ns::Host, what: "links", source };
+        blocking(move || firewall::inlets(inner.host()).map_err(failed)).await
+    }
+
+    /// Checks that the kernel can let the input rules judge the clients of published ports.
+    pub async fn readmits(&self) -> Result<(), Refusal> {
+        let inner = self.inner.clone();
+        blocking(move || firewall::readmits(inner.host())).await
     }
 
     /// The routing rules of other programs in the host's namespace.

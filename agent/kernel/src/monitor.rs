@@ -28,9 +28,9 @@ use crate::{
     ours::{FIREWALLD, is_kernels, is_our_table},
 };
 
-/// RTNLGRP_* of `linux/rtnetlink.h`: links, neighbours, addresses, routes, routing rules, and the sysctls that send
+/// RTNLGRP_* of `linux/rtnetlink.h`: links, neighbours, traffic control, addresses, routes, routing rules, and the sysctls that send
 /// notifications.
-const ROUTE_GROUPS: [u32; 10] = [1, 3, 5, 7, 8, 9, 11, 19, 24, 25];
+const ROUTE_GROUPS: [u32; 11] = [1, 3, 4, 5, 7, 8, 9, 11, 19, 24, 25];
 /// NFNLGRP_NFTABLES of `linux/netfilter/nfnetlink.h`.
 const NFTABLES_GROUP: u32 = 7;
 /// A notification has about 1.5 KiB. One that exceeds this buffer is not parsed, and counts as a change.
@@ -166,6 +166,8 @@ const RTM_NEWNEIGH: u16 = 28;
 const RTM_DELNEIGH: u16 = 29;
 const RTM_NEWRULE: u16 = 32;
 const RTM_DELRULE: u16 = 33;
+const RTM_DELQDISC: u16 = 37;
+const RTM_DELTFILTER: u16 = 45;
 const RTM_NEWNETCONF: u16 = 80;
 const RTM_DELNETCONF: u16 = 81;
 
@@ -184,6 +186,7 @@ fn route_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
         RTM_NEWLINK | RTM_DELLINK | RTM_NEWNETCONF | RTM_DELNETCONF | RTM_DELRULE => true,
         // Our own rules must come before a new one.
         RTM_NEWRULE => ns == Ns::Host,
+        RTM_DELQDISC | RTM_DELTFILTER => ns == Ns::Host,
         RTM_NEWADDR if renews_floating(payload) => false,
         // The kernel adds its own link-local addresses some time after a link is up. They are not changes.
         RTM_NEWADDR | RTM_DELADDR => !v6_of(payload).is_some_and(|ip| is_kernels(ns, ip)),
@@ -236,29 +239,24 @@ const NFTABLES: u16 = 10;
 const TABLE_NAME: u16 = 1;
 
 fn nftables_matters(ns: Ns, kind: u16, payload: &[u8]) -> bool {
-    let attribute = |kind| payload.get(NFGEN..).and_then(|p| attribute(p, kind)).map(text);
-    // NFT_MSG_NEWGEN, which ends each transaction, does not match either: its first attribute is a number.
-    kind >> 8 == NFTABLES
-        && attribute(TABLE_NAME).is_some_and(|table| {
-            let is_firewall = ns == Ns::Host && ["filter", FIREWALLD].contains(&table.as_str());
-            is_our_table(&table) || (is_firewall && firewall_matters(kind, attribute))
-        })
-}
-
-/// Whether a firewall may drop more than before: a chain for forwarded packets has changed.
-fn firewall_matters(kind: u16, attribute: impl Fn(u16) -> Option<String>) -> bool {
     const NFT_MSG_NEWCHAIN: u16 = 3;
     const NFT_MSG_NEWRULE: u16 = 6;
     const NFT_MSG_DELRULE: u16 = 8;
-    const NFTA_CHAIN_NAME: u16 = 3;
     const NFTA_RULE_CHAIN: u16 = 2;
-    let chain = match kind & 0xff {
-        NFT_MSG_NEWCHAIN => attribute(NFTA_CHAIN_NAME),
-        NFT_MSG_NEWRULE | NFT_MSG_DELRULE => attribute(NFTA_RULE_CHAIN),
-        _ => None,
+    let attribute = |kind| payload.get(NFGEN..).and_then(|p| attribute(p, kind)).map(text);
+    let is_firewall = |table: &str| match kind & 0xff {
+        // It may be the host's first input rule, or refuse forwarded packets.
+        NFT_MSG_NEWCHAIN | NFT_MSG_NEWRULE => true,
+        // It may be one of ours. This also matches `filter_FORWARD_ZONES` of firewalld, and `ufw-reject-forward`.
+        NFT_MSG_DELRULE => {
+            ["filter", FIREWALLD].contains(&table)
+                && attribute(NFTA_RULE_CHAIN).is_some_and(|it| it.to_ascii_uppercase().contains(Firewall::CHAIN))
+        }
+        _ => false,
     };
-    // This also matches `filter_FORWARD_ZONES` of firewalld, and `ufw-reject-forward`.
-    chain.is_some_and(|chain| chain.to_ascii_uppercase().contains(Firewall::CHAIN))
+    // NFT_MSG_NEWGEN, which ends each transaction, does not match either: its first attribute is a number.
+    kind >> 8 == NFTABLES
+        && attribute(TABLE_NAME).is_some_and(|table| is_our_table(&table) || (ns == Ns::Host && is_firewall(&table)))
 }
 
 #[cfg(test)]

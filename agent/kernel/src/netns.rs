@@ -44,6 +44,14 @@ pub(crate) fn enter<T: Send>(ns: impl AsFd + Send, f: impl FnOnce() -> T + Send)
     })
 }
 
+/// Runs `f` in a new namespace, which ends with it.
+pub(crate) fn in_scratch<T: Send>(f: impl FnOnce() -> T + Send) -> io::Result<T> {
+    on_a_thread(move || {
+        unshare(CloneFlags::CLONE_NEWNET)?;
+        Ok(f())
+    })
+}
+
 fn on_a_thread<T: Send>(f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| match thread::Builder::new().name("netns".into()).spawn_scoped(scope, f)?.join() {
         Ok(result) => result,

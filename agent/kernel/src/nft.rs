@@ -7,7 +7,7 @@
 use nix::errno::Errno;
 use shoal_plan::{
     Backend, Ns, Set, Shared, differences,
-    nft::{Chain, Family},
+    nft::{Chain, Family, Ip},
 };
 use std::{collections::BTreeMap, time::Duration};
 
@@ -133,7 +133,10 @@ pub(crate) fn delete(ns: &Namespace, family: Family) -> Result<(), Refusal> {
 /// NFPROTO_*.
 fn number(family: Family) -> u8 {
     match family {
-        Family::Inet | Family::Idle | Family::Forward | Family::Hops | Family::Policy => 1,
+        Family::Inet | Family::Idle | Family::Forward | Family::Hops | Family::Policy => nftables::INET,
+        Family::Admit(Ip::V4) => nftables::IPV4,
+        Family::Admit(Ip::V6) => nftables::IPV6,
+        Family::Loopback => 5,
         Family::Bridge => 7,
     }
 }

@@ -8,7 +8,9 @@ use rtnetlink::packet_route::{
     link::{InfoKind, LinkFlags, LinkMessage},
 };
 use shoal_common::{LinkName, network::MacvlanMode};
-use shoal_plan::{Flow, Flows, Link, LinkKind, Namespace as NamespaceState, Ns, Table, World, names, nft::Family};
+use shoal_plan::{
+    Flow, Flows, Link, LinkKind, Namespace as NamespaceState, Ns, Table, World, admission::Reentry, names, nft::Family,
+};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -21,13 +23,14 @@ use crate::{
     firewall, flows,
     namespace::Namespace,
     namespaces::Namespaces,
-    netlink::{Refusal, route, routing, wireguard::Wireguard},
+    netlink::{Refusal, reentry, route, routing, wireguard::Wireguard},
     nft,
     ours::is_ours,
     sysctl,
 };
 
-use message::{address_of, link_of, macvlan_mode, note, number, other_namespace, route_of};
+pub(crate) use message::address_of;
+use message::{link_of, macvlan_mode, note, number, other_namespace, route_of};
 
 /// Tunnels that the kernel creates in every new namespace once their modules are loaded, unless
 /// net.core.fb_tunnels_only_for_init_net is set. They cannot be deleted.
@@ -149,6 +152,11 @@ impl Reading {
             if let Some(name) = others.get(&link.header.index) {
                 reading.foreign(name, link, role);
             }
+        }
+        if ns == Ns::Host {
+            let filters = reentry::observe(&mut namespace.route()).map_err(failed("filters of the loopback link"))?;
+            let links = route::inlets(&links).filter_map(|index| Some((others.get(&index)?.clone(), index))).collect();
+            reading.seen.reentry = Some(Reentry { links, filters });
         }
         Ok(reading)
     }

@@ -1,13 +1,25 @@
 //! Tells our links, tables and addresses from those of others.
 
 use rtnetlink::packet_route::link::LinkMessage;
-use shoal_plan::{Ns, names, nft::Family};
+use shoal_plan::{
+    Ns, names,
+    nft::{Family, Ip},
+};
 use std::net::IpAddr;
 
 use crate::netlink::route;
 
-pub(crate) const FAMILIES: [Family; 6] =
-    [Family::Inet, Family::Bridge, Family::Idle, Family::Forward, Family::Hops, Family::Policy];
+pub(crate) const FAMILIES: [Family; 9] = [
+    Family::Inet,
+    Family::Bridge,
+    Family::Idle,
+    Family::Forward,
+    Family::Admit(Ip::V4),
+    Family::Admit(Ip::V6),
+    Family::Loopback,
+    Family::Hops,
+    Family::Policy,
+];
 
 /// The table of firewalld, of the family `inet`.
 pub(crate) const FIREWALLD: &str = "firewalld";

@@ -30,6 +30,7 @@ pub fn expected(before: &World, after: &World, changed: &BTreeSet<Ns>, right: &B
             *ns != Ns::Host
                 || (lost_leads(old, new).is_empty()
                     && has_free_names(old, new)
+                    && old.readmits == new.readmits
                     && forwarding::own(old) == forwarding::own(new)
                     && firewall::wanted(old) == firewall::wanted(new))
         }

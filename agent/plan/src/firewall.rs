@@ -6,8 +6,9 @@
 //!   Shoal finds and removes the rules of every other version.
 //! - firewalld gets Shoal's links in its zone `trusted`, unless they are in a zone already.
 //! - Other rules are left alone, and named if they cut containers off ([`cutting_off`]) or close a published port
-//!   ([`dark_ports`]), or are meant to close one and do not ([`unfiltered_ports`]).
+//!   ([`dark_ports`], [`closed_ports`]).
 
+mod closed;
 mod ports;
 mod probe;
 mod rules;
@@ -22,7 +23,8 @@ use crate::{
     op::Op,
     world::{Firewall, FirewallAccess, LinkKind, Namespace},
 };
-pub use ports::{dark_ports, unfiltered_ports};
+pub use closed::{ClosedPorts, Closure, Inlets, closed_ports, translated_ports};
+pub use ports::{Port, dark_ports};
 pub use probe::{Outside, cutting_off};
 pub use rules::{Chain, Field, Hook, Rule, Ruleset, Span, Test, Verdict};
 

@@ -45,15 +45,7 @@ pub(crate) fn changes(ns: Ns, want: &Namespace, have: &Namespace) -> Vec<Op> {
     let is_affected = |bridge: &String| has_v6 || links.contains(bridge);
     let foreign_bridges = have.foreign_bridges.iter().map(LinkName::to_string).filter(is_affected).collect();
     let table = nft::forward(&nft::Forward { bridges, has_mesh_ports, foreign_bridges, links, has_v6 });
-    let family = Family::Forward;
-    let table = match (table, have.tables.get(&family)) {
-        (None, None) => None,
-        (None, Some(_)) => Some(Op::DelTable { ns, family }),
-        (Some(table), Some(there)) if table.digest == there.digest => None,
-        (Some(table), _) => {
-            Some(Op::ReplaceTable { ns, family, chains: table.chains, digest: table.digest, leads: Default::default() })
-        }
-    };
+    let table = Op::set_table(ns, Family::Forward, table, have);
     let (mut off, mut on) = (Vec::new(), Vec::new());
     for (is_wanted, settings) in [(forwards.v4, v4), (forwards.v6, v6)] {
         let step = if is_wanted { &mut on } else { &mut off };

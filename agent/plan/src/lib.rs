@@ -10,6 +10,7 @@
 //! - A plan may be abandoned after any operation, because the next one begins with what the kernel has.
 //! - No rule leads to a destination before it answers, or after it stops.
 
+pub mod admission;
 mod announce;
 pub mod capacity;
 pub mod desired;

@@ -15,6 +15,9 @@ pub const IDLE_TABLE: &str = "shoal_idle";
 /// The table (family `inet`) in the host's namespace that keeps Shoal's forwarding sysctls from making the host a router.
 pub const FORWARD_TABLE: &str = "shoal_forward";
 
+/// The tables (families `ip`, `ip6` and `netdev`) in the host's namespace that pass on what its input rules have admitted.
+pub const ADMIT_TABLE: &str = "shoal_admit";
+
 /// The table (family `inet`) in a sandbox that undoes the sandbox's decrement of the TTL.
 pub const HOPS_TABLE: &str = "shoal_hops";
 

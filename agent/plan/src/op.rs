@@ -9,12 +9,12 @@ use std::{collections::BTreeSet, net::IpAddr};
 use crate::{
     link_record::LinkRecord,
     names,
-    nft::{Backend, Chain, Family, Flow},
+    nft::{Backend, Chain, Family, Flow, Table},
     ns::Ns,
     obstacle::Obstacle,
     routing::Routing,
     shared::{Set, Shared},
-    world::{Fdb, Firewall, Neighbour, Peer, PortFlags, Route, World},
+    world::{Fdb, Firewall, Namespace, Neighbour, Peer, PortFlags, Route, World},
 };
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -215,6 +215,15 @@ pub enum Op {
         link: LinkName,
         routing: Routing,
     },
+    /// Adds or replaces the filter that hands admitted packets to the link with this index ([`crate::admission`]).
+    AddReentry {
+        ns: Ns,
+        index: u32,
+    },
+    DelReentry {
+        ns: Ns,
+        index: u32,
+    },
     /// Removes these chains from our table and adds others, in one transaction. A chain that is in both changes its
     /// rules. Fails if the table is not as we created it.
     ChangeTable {
@@ -257,6 +266,18 @@ pub enum Op {
 }
 
 impl Op {
+    /// The operation that gives a namespace this table, which leads to no backend, or takes it away.
+    pub(crate) fn set_table(ns: Ns, family: Family, table: Option<Table>, have: &Namespace) -> Option<Op> {
+        match (table, have.tables.get(&family)) {
+            (None, None) => None,
+            (None, Some(_)) => Some(Op::DelTable { ns, family }),
+            (Some(table), Some(there)) if table.digest == there.digest => None,
+            (Some(Table { chains, digest, .. }), _) => {
+                Some(Op::ReplaceTable { ns, family, chains, digest, leads: Set::new() })
+            }
+        }
+    }
+
     /// The namespace that is changed.
     pub fn ns(&self) -> Ns {
         match self {
@@ -294,6 +315,8 @@ impl Op {
             | Op::DelRoute { ns, .. }
             | Op::AddRouting { ns, .. }
             | Op::DelRouting { ns, .. }
+            | Op::AddReentry { ns, .. }
+            | Op::DelReentry { ns, .. }
             | Op::ChangeTable { ns, .. }
             | Op::ReplaceTable { ns, .. }
             | Op::DelTable { ns, .. }
@@ -340,6 +363,8 @@ impl Op {
             | Op::DelNetns { .. }
             | Op::SetForwarding { .. }
             | Op::LoopbackUp { .. }
+            | Op::AddReentry { .. }
+            | Op::DelReentry { .. }
             | Op::ChangeTable { .. }
             | Op::ReplaceTable { .. }
             | Op::DelTable { .. }

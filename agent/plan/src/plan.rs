@@ -13,7 +13,7 @@ use std::{
 use shoal_common::{LinkName, tunnel::PublicKey};
 
 use crate::{
-    firewall, forwarding, impossible, names,
+    admission, firewall, forwarding, impossible, names,
     ns::Ns,
     op::Op,
     routing, self_managed,
@@ -73,6 +73,9 @@ pub fn plan(desired: &World, actual: &World, observed: &BTreeSet<Ns>) -> Vec<Op>
         steps.hand_over.extend(self_managed::hand_over(*ns, want, have));
         tables(*ns, want, have, &mut steps);
         steps.forwarding.extend(forwarding::changes(*ns, want, have));
+        let (before, after) = admission::changes(*ns, want, have);
+        steps.add_barriers.extend(before);
+        steps.del_barriers.extend(after);
         // Pass the links as observed, including those that this plan deletes: they show which entries of a firewalld
         // zone are ours.
         steps.firewalls.extend(firewall::changes(*ns, want, actual.namespaces.get(ns).map_or(have, |seen| seen)));
@@ -122,7 +125,8 @@ impl Steps {
 
     fn in_order(self) -> Vec<Op> {
         [
-            // A barrier exists before anything sends to its addresses, and until nothing does.
+            // A barrier exists before anything sends to its addresses, and until nothing does. So does the way back for
+            // admitted packets.
             self.add_barriers,
             // A hold exists only while the table lets packets pass it.
             self.del_holds,

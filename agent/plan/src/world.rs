@@ -9,6 +9,7 @@ use std::{
 };
 
 use crate::{
+    admission::Reentry,
     ip::Ip,
     link_record::LinkRecord,
     nft::{Family, Flow, Protocol, Table},
@@ -79,6 +80,10 @@ pub struct Namespace {
     pub self_managed: Option<SelfManaged>,
     /// The address families that the host must forward. Only set in the host's desired namespace.
     pub forwards: Forwards,
+    /// Desired in the host's namespace: the protocols whose first packets its table sends [through the input rules](crate::admission).
+    pub readmits: BTreeSet<Protocol>,
+    /// Observed in the host's namespace.
+    pub reentry: Option<Reentry>,
     /// Observed in the host's namespace: the firewalls that refuse forwarded packets by default or have rules of ours
     /// ([`crate::firewall`]).
     pub firewalls: BTreeMap<Firewall, FirewallAccess>,

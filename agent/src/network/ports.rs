@@ -105,6 +105,10 @@ impl Ports {
         });
     }
 
+    pub(crate) fn listeners(&self) -> &Listeners {
+        &self.listeners
+    }
+
     fn publisher(&self, listener: &Listener) -> Option<Publisher> {
         self.listeners.get(listener).map(|behind| behind.publisher)
     }

@@ -42,8 +42,6 @@ pub(crate) struct Converged {
     pub(crate) unlistened: BTreeSet<WorkloadId>,
     /// What is wrong with the host's own network: at most one condition for each code.
     pub(crate) conditions: Vec<Condition>,
-    /// What works, and may still surprise the host's operator.
-    pub(crate) notes: Vec<Condition>,
     pub(crate) lan: LanReport,
 }
 

@@ -3,6 +3,7 @@
 //! It runs when the assignment, a container, a published port or the kernel has changed, and every [`RESYNC_EVERY`]. Each
 //! pass does the same: observe, plan, apply.
 
+mod admission;
 mod check;
 mod conditions;
 mod publish;
@@ -18,7 +19,7 @@ use shoal_common::{
     tunnel::PublicKey,
 };
 use shoal_kernel::Kernel;
-use shoal_plan::{Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network};
+use shoal_plan::{Desired, HostFacts, Ns, Op, SelfManaged, World, admission::Admission, expected, is_same_network};
 use shoal_rt::Backoff;
 use shoal_runtime::Runtime;
 use std::{
@@ -92,10 +93,11 @@ pub(crate) struct Reconciler {
     /// The addresses for which another machine has answered, in the last pass over their namespace.
     answered: LanAddresses,
     conditions: Vec<Condition>,
-    notes: Vec<Condition>,
     /// The namespaces for which the kernel has reported a change, and that were not observed since.
     dirty: BTreeSet<Ns>,
     settle: Debounce,
+    /// Whether the kernel has passed the check for [`Admission::ByInputRules`].
+    has_readmitted: bool,
     first: bool,
 }
 
@@ -150,9 +152,9 @@ impl Reconciler {
             failed_operations: 0,
             answered: LanAddresses::new(),
             conditions: Vec::new(),
-            notes: Vec::new(),
             dirty: BTreeSet::new(),
             settle: Debounce::default(),
+            has_readmitted: false,
             first: true,
         }
     }
@@ -259,16 +261,23 @@ impl Reconciler {
         let mut assumed = World::default();
         let mut other_underlay = due.concerns(Ns::Host) && self.observe_underlay().await;
         // Any pass that observes the host's namespace clears its notification, so none may miss a new rule.
-        if self.first || due.concerns(Ns::Host) || self.dirty.contains(&Ns::Host) {
+        let sees_host = self.first || due.concerns(Ns::Host) || self.dirty.contains(&Ns::Host);
+        if sees_host {
             other_underlay |= self.observe_other_routing().await;
-        }
-        if self.first || due == Due::Everything {
-            other_underlay |= self.observe_input_rules().await;
         }
         let is_new = !Arc::ptr_eq(&assignment, &self.planned);
         let is_other = namespaces != self.namespaces || (is_new && !is_same_network(&self.planned, &assignment));
         if is_other || self.first {
             self.ports.want(self.worlds.listeners(&assignment, &self.facts, &namespaces.wanted));
+        }
+        // Once the kernel judges the clients, no new rule of the firewall is urgent.
+        let is_urgent = match self.facts.admission {
+            Admission::Everybody => sees_host,
+            Admission::ByInputRules => false,
+            Admission::Except(_) => sees_host || is_other,
+        };
+        if self.first || due == Due::Everything || is_urgent {
+            other_underlay |= self.observe_input_rules().await;
         }
         if self.first {
             // Until the resolver's first answer, every port counts as free, so that rules of an earlier daemon stay.

@@ -52,6 +52,8 @@ pub(crate) fn is_too_narrow(ops: &[Op], scope: &BTreeSet<Ns>, done: &BTreeSet<Ns
         | Op::DelRoute { .. }
         | Op::AddRouting { .. }
         | Op::DelRouting { .. }
+        | Op::AddReentry { .. }
+        | Op::DelReentry { .. }
         | Op::ChangeTable { .. }
         | Op::ReplaceTable { .. }
         | Op::DelTable { .. }
@@ -79,6 +81,7 @@ mod tests {
             routing: Default::default(),
             closed: BTreeSet::new(),
             is_unfiltered: false,
+            admission: Default::default(),
             translated: None,
         };
         desired(&fixture::assignment(1, &[1, 2, 3]), &facts, &tasks.iter().map(|t| WorkloadId(*t)).collect())

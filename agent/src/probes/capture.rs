@@ -2,7 +2,11 @@
 
 use nix::sys::socket::{LinkAddr, recvfrom};
 use shoal_common::{NetworkId, WorkloadId, finding::Code};
-use shoal_plan::{Ns, names};
+use shoal_plan::{
+    Ns,
+    firewall::{Hook, Ruleset},
+    names,
+};
 use shoal_proto::pb::{self, sighting::Place};
 use socket2::{Domain, Socket, Type};
 use std::{collections::BTreeMap, io, net::SocketAddr, os::fd::AsRawFd as _, time::Duration};
@@ -116,7 +120,9 @@ impl PacketCapture {
         let network = NetworkId(self.asked.networks.first().copied().unwrap_or(0));
         reply.vteps = self.vteps(network).await.unwrap_or_default();
         let tables = self.host.kernel().foreign_rules().await.unwrap_or_default();
-        reply.tables = tables.into_iter().map(|table| table.name).collect();
+        let sees_others =
+            |table: &Ruleset| table.chains.values().any(|it| it.hook.is_some_and(|hook| hook != Hook::Output));
+        reply.tables = tables.into_iter().filter(sees_others).map(|table| table.name).collect();
         if let Ok(Some(Ok(checked))) = timeout(COMPARE_TIMEOUT, self.host.checks().ask_with_firewall(network)).await {
             (reply.is_compared, reply.generation) = (true, checked.generation.0);
             (reply.differences, reply.firewall) = (checked.differences, checked.firewall.unwrap_or_default());

@@ -108,8 +108,7 @@ pub(crate) async fn run(
         conditions.extend(host.history().borrow().conditions.iter().cloned());
         conditions.truncate(MAX_CONDITIONS);
         let silent_upstream = silent.filter(|_| upstream_failures >= UPSTREAM_FAILURES);
-        let mut notes = Vec::from_iter(converged.borrow().notes.iter().cloned().map(WorkloadCondition::of_host));
-        notes.extend(sizes.of_mesh(&paths));
+        let mut notes = Vec::from_iter(sizes.of_mesh(&paths));
         notes.extend(of_versions.clone().map(WorkloadCondition::of_host));
         let unreached = paths.unreached().into_iter().chain(ports.unreached());
         let unreached = unreached.take(NodeDescription::MAX_UNREACHED).collect();

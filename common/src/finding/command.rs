@@ -40,7 +40,10 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::FirewallBlocks, FIREWALL),
     (Code::RoutingBlocks, "ssh HOST ip rule"),
     (Code::PortDark, FIREWALL),
-    (Code::PortUnfiltered, FIREWALL),
+    (
+        Code::ModuleMissing,
+        "ssh HOST sudo modprobe -a nft_dup_ipv4 nft_dup_ipv6 nft_fwd_netdev sch_ingress cls_bpf act_mirred",
+    ),
     (Code::PathBroken, FIREWALL),
     (Code::PathNarrow, "ssh HOST ip link"),
     (Code::PathDropsTcp, "ssh HOST ip link"),

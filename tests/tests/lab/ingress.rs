@@ -1,6 +1,7 @@
 //! Published ports of services: on every host of the cluster, or on the hosts of the tasks.
 
 mod clients;
+mod firewalls;
 mod reloads;
 mod routing;
 

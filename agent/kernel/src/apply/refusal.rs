@@ -96,6 +96,7 @@ pub(super) fn takes_away(op: &Op) -> bool {
         | Op::DelNeighbour { .. }
         | Op::DelRoute { .. }
         | Op::DelRouting { .. }
+        | Op::DelReentry { .. }
         | Op::DelTable { .. }
         | Op::ForgetFlows { .. } => true,
         Op::AddNetns { .. }
@@ -124,6 +125,7 @@ pub(super) fn takes_away(op: &Op) -> bool {
         | Op::SetNeighbour { .. }
         | Op::AddRoute { .. }
         | Op::AddRouting { .. }
+        | Op::AddReentry { .. }
         | Op::ChangeTable { .. }
         | Op::ReplaceTable { .. }
         | Op::SetFirewall { .. } => false,
@@ -168,6 +170,8 @@ pub(super) fn is_true_already(op: &Op, errno: Errno) -> bool {
         | Op::SetUp { .. }
         | Op::SetNeighbour { .. }
         | Op::AddRoute { .. }
+        | Op::AddReentry { .. }
+        | Op::DelReentry { .. }
         | Op::ChangeTable { .. }
         | Op::ReplaceTable { .. }
         | Op::DelTable { .. }

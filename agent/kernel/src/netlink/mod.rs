@@ -4,6 +4,7 @@ pub(crate) mod attr;
 pub(crate) mod conntrack;
 pub(crate) mod drops;
 pub(crate) mod nftables;
+pub(crate) mod reentry;
 pub(crate) mod request;
 pub(crate) mod route;
 pub(crate) mod routing;

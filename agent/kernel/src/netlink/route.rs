@@ -6,7 +6,9 @@ use rtnetlink::{
     packet_route::{
         AddressFamily, RouteNetlinkMessage,
         address::{AddressAttribute, AddressMessage},
-        link::{InfoData, InfoKind, InfoVxlan, LinkAttribute, LinkExtMask, LinkInfo, LinkMessage},
+        link::{
+            InfoData, InfoKind, InfoPortKind, InfoVxlan, LinkAttribute, LinkExtMask, LinkFlags, LinkInfo, LinkMessage,
+        },
         neighbour::NeighbourMessage,
         nsid::{NsIdAttribute, NsIdMessage},
         route::RouteMessage,
@@ -260,4 +262,13 @@ pub(crate) fn own_address(message: &AddressMessage) -> Option<IpAddr> {
         }
     }
     local.or(either)
+}
+
+/// The indexes of the links on which the IP stack receives packets of other machines.
+pub(crate) fn inlets(links: &[LinkMessage]) -> impl Iterator<Item = u32> {
+    let is_bridge_port = |attribute: &LinkAttribute| matches!(attribute, LinkAttribute::LinkInfo(all) if all.contains(&LinkInfo::PortKind(InfoPortKind::Bridge)));
+    let is_inlet = move |link: &&LinkMessage| {
+        !link.header.flags.contains(LinkFlags::Loopback) && !link.attributes.iter().any(is_bridge_port)
+    };
+    links.iter().filter(is_inlet).map(|link| link.header.index)
 }

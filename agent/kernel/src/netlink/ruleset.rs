@@ -1,5 +1,6 @@
-//! Reads the nftables tables of other programs, as far as they filter what the host forwards or receives.
+//! Reads the nftables tables of other programs, as far as they filter packets.
 
+mod extension;
 mod rule;
 
 use shoal_plan::{
@@ -28,7 +29,7 @@ struct Entry {
     chain: Chain,
 }
 
-/// Reads the tables whose names `these` accepts, if they have chains for forwarded or received packets.
+/// Reads the tables whose names `these` accepts, if they have chains that filter.
 pub(crate) fn filters(socket: &mut Socket, these: impl Fn(&str) -> bool) -> Result<Vec<Ruleset>, Refusal> {
     let mut tables: BTreeMap<_, BTreeMap<String, Chain>> = BTreeMap::new();
     let mut found = Vec::new();
@@ -59,6 +60,11 @@ pub(crate) fn from_chain(
     read(socket, (family, table), [(found.name, found.chain)].into(), follow).map(Some)
 }
 
+/// Reads the rules of one chain, of whatever type. It has none if it does not exist.
+pub(crate) fn only_chain(socket: &mut Socket, family: u8, table: &str, chain: &str) -> Result<Ruleset, Refusal> {
+    read(socket, (family, table), [(chain.to_owned(), Chain::default())].into(), |_| false)
+}
+
 fn entry(family: u8, chain: &[u8]) -> Option<Entry> {
     const NFTA_CHAIN_TABLE: u16 = 1;
     const NFTA_CHAIN_NAME: u16 = 3;
@@ -71,16 +77,19 @@ fn entry(family: u8, chain: &[u8]) -> Option<Entry> {
     const NF_INET_PRE_ROUTING: u32 = 0;
     const NF_INET_LOCAL_IN: u32 = 1;
     const NF_INET_FORWARD: u32 = 2;
+    const NF_INET_LOCAL_OUT: u32 = 3;
     const NF_DROP: u32 = 0;
     let hook = attribute(chain, NFTA_CHAIN_HOOK)?;
+    // Chains of the type `nat` may have thousands of rules, and do not filter.
+    let filters = attribute(chain, NFTA_CHAIN_TYPE) == Some(b"filter\0");
     let hook = match number(hook, NFTA_HOOK_HOOKNUM)? {
-        // Chains of the type `nat` may have thousands of rules, and do not filter.
-        NF_INET_PRE_ROUTING if attribute(chain, NFTA_CHAIN_TYPE) == Some(b"filter\0") => {
+        NF_INET_PRE_ROUTING if filters => {
             let is_early = number(hook, NFTA_HOOK_PRIORITY)?.cast_signed() < NF_IP_PRI_NAT_DST;
             if is_early { Hook::Arriving } else { Hook::Translated }
         }
         NF_INET_LOCAL_IN => Hook::Input,
         NF_INET_FORWARD => Hook::Forward,
+        NF_INET_LOCAL_OUT if filters => Hook::Output,
         _ => return None,
     };
     let (table, name) = (text(attribute(chain, NFTA_CHAIN_TABLE)?), text(attribute(chain, NFTA_CHAIN_NAME)?));

@@ -134,7 +134,7 @@ pub(super) fn mac(bytes: &[u8]) -> Option<MacAddr> {
 }
 
 /// The address, unless the kernel assigned it itself (link-local).
-pub(super) fn address_of(ns: Ns, message: &AddressMessage) -> Option<IpNet> {
+pub(crate) fn address_of(ns: Ns, message: &AddressMessage) -> Option<IpNet> {
     let ip = own_address(message)?;
     IpNet::new(ip, message.header.prefix_len).ok().filter(|_| !is_kernels(ns, ip))
 }

@@ -4,7 +4,9 @@ use crate::fixture::Host;
 use shoal_common::{MacAddr, Vni};
 use shoal_plan::routing::others::{OtherRouting, OtherRule, Selects};
 use shoal_plan::{
-    Backend, Namespace, Ns, Op, Set, Table, World, mesh,
+    Backend, Namespace, Ns, Op, Set, Table, World,
+    admission::Admission,
+    mesh,
     nft::{self, Family, Protocol, Vip},
     plan,
 };
@@ -168,6 +170,12 @@ async fn nft_lists_our_tables_like_its_own_and_loads_those_of_a_host_again() {
         nft::host(&nft::HostRules { ingress: ingress.clone().into(), ..Default::default() }),
         nft::host(&nft::HostRules {
             ports: ports.clone().into(),
+            ingress: ingress.clone().into(),
+            admission: Admission::ByInputRules,
+            ..bridges(&[("shb1", open.clone()), ("shb2", shut.clone())])
+        }),
+        nft::host(&nft::HostRules {
+            ports: ports.clone().into(),
             ingress: ingress.into(),
             detours: nft::Detours::from([
                 ("172.20.9.0/24".parse().unwrap(), both(["10.0.9.11:80", "10.0.9.12:81"])),
@@ -253,7 +261,10 @@ async fn nft_lists_our_tables_like_its_own_and_loads_those_of_a_host_again() {
     let (bridges, foreign_bridges, links) = (names("shoal0"), names("virbr0"), names("eth0"));
     let forward = nft::forward(&nft::Forward { bridges, has_mesh_ports: true, foreign_bridges, links, has_v6: true });
     let of_host = [(Family::Idle, nft::idle()), (Family::Forward, forward.unwrap())];
-    let tables = tables.into_iter().map(|table| (Family::Inet, table)).chain(of_host);
+    let inlets = [("eth0".parse().unwrap(), 2), ("gone0".parse().unwrap(), 70_000)].into();
+    let admitting = nft::Ip::BOTH.map(|ip| (Family::Admit(ip), nft::readmit(ip, &inlets, true)));
+    let admitting = admitting.into_iter().chain([(Family::Loopback, nft::allow_fragments())]);
+    let tables = tables.into_iter().map(|table| (Family::Inet, table)).chain(of_host).chain(admitting);
     // `nft` 1.0.6 lists the ports of a policy wrongly, also its own.
     let peers = ["10.0.9.11/32", "10.0.9.12/32", "10.1.0.0/20", "10.2.0.0/20", "fd00:9::b/128"]
         .map(|net| (net.parse().unwrap(), None));
@@ -268,9 +279,7 @@ async fn nft_lists_our_tables_like_its_own_and_loads_those_of_a_host_again() {
     let others = [(Family::Policy, policy), (Family::Bridge, nft::only_ip(&narrowing))];
     for (family, table) in tables.chain(of_bridges).chain(others) {
         // Only one table at a time, of whichever family.
-        for other in [Family::Inet, Family::Bridge, Family::Idle, Family::Forward, Family::Policy] {
-            ours.kernel.apply(&Op::DelTable { ns: Ns::Host, family: other }).await.unwrap();
-        }
+        ours.run(Ns::Host, "nft flush ruleset");
         write(&ours, family, &table).await;
         let text = nft::text(family, &table.chains);
         let file = nfts.run_dir().join("table");

@@ -11,6 +11,7 @@ use super::{
     ports::Ports,
 };
 use crate::{
+    admission::Admission,
     mesh, names, nft,
     ns::Ns,
     routing::{Lookups, Routing, hold, others::OtherRouting},
@@ -61,6 +62,11 @@ pub(super) fn namespace(
     host.namespace.mesh_ports = ports.forwarded.clone();
     if !ports.host.is_empty() || !ports.ingress.is_empty() {
         follow_source_tables(cx, &mut host);
+        host.table.admission = cx.host.admission.clone();
+    }
+    if cx.host.admission == Admission::ByInputRules {
+        let protocols = ports.host.iter().map(|it| it.transport).chain(ports.ingress.iter().map(|it| it.transport));
+        host.namespace.readmits.extend(protocols);
     }
     if !host.namespace.mesh_ports.is_empty() {
         let others = cx.assignment.ingress.values().flat_map(|row| &row.hosts).filter(|(on, _)| **on != cx.node.id);

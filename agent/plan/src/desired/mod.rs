@@ -33,6 +33,7 @@ pub use ports::{mesh_port, route_target};
 pub use same::is_same_network;
 
 use crate::{
+    admission::Admission,
     listen::{Listener, Listeners},
     names,
     nft::{self, Table},
@@ -54,6 +55,7 @@ pub struct HostFacts {
     pub underlay_mtu: Mtu,
     /// Whether no other program filters incoming packets. A filter might need conntrack to track those packets.
     pub is_unfiltered: bool,
+    pub admission: Admission,
     /// Whether the kernel supports our own timeout for idle connections (CONFIG_NF_CONNTRACK_TIMEOUT).
     pub keeps_idle: bool,
     /// Whether rules may change the headers of a packet.

@@ -22,8 +22,15 @@ pub(super) const LINK_NAME_BYTES: usize = 16;
 /// Bits of [`Field::State`] and [`Field::StateOfIptables`].
 pub(super) const ESTABLISHED: u16 = 1 << 1;
 pub(super) const NEW: u16 = 1 << 3;
+/// The bits of an untracked packet in [`Field::State`] and in [`Field::StateOfIptables`].
+const UNTRACKED: u16 = 1 << 6;
+pub(super) const UNTRACKED_OF_IPTABLES: u16 = 1 << 8;
 /// The bit for `--ctstate DNAT` (`XT_CONNTRACK_STATE_DNAT`).
 pub(super) const DNAT: u16 = 1 << 7;
+
+const NFPROTO_IPV4: u8 = 2;
+pub(super) const NFPROTO_IPV6: u8 = 10;
+const RTN_LOCAL: u32 = 2;
 
 /// One table.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,6 +59,8 @@ pub enum Hook {
     Translated,
     Input,
     Forward,
+    /// Only the copy of an [admitted](crate::admission) packet is tried there.
+    Output,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -101,7 +110,12 @@ pub enum Field {
     Transport,
     /// The bytes at this offset of the IP header.
     Network(usize),
+    /// The type of the destination address (`RTN_*`).
+    DestinationType,
     DestinationPort,
+    /// [`Field::Transport`] and [`Field::DestinationPort`], in four bytes each.
+    TransportAndPort,
+    TcpFlags,
     /// The destination port before any translation.
     AskedPort,
     State,
@@ -129,6 +143,8 @@ pub(super) struct Packet {
 /// Where a packet is refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RuleLocation<'a> {
+    /// The base chain through which the packet came.
+    pub(super) entry: &'a str,
     pub(super) chain: &'a str,
     /// The number of the rule. `None` if the chain's policy refuses the packet.
     pub(super) rule: Option<usize>,
@@ -142,55 +158,62 @@ impl RuleLocation<'_> {
     }
 }
 
-enum Outcome<'a> {
-    MayPass,
-    Refused(RuleLocation<'a>),
-    Undecided,
+/// What a chain may do with a packet.
+#[derive(Default)]
+struct Outcomes<'a> {
+    may_pass: bool,
+    may_return: bool,
+    /// The chain and the number of the last rule that may refuse the packet.
+    refusal: Option<(&'a str, usize)>,
 }
 
 impl Ruleset {
     /// Where this table refuses the packet for certain.
     pub(super) fn refuses(&self, packet: &Packet) -> Option<RuleLocation<'_>> {
-        if self.family.is_some_and(|family| family != packet.family) {
-            return None;
-        }
-        let mut entries = self.chains.iter().filter(|(_, chain)| chain.hook == Some(packet.hook));
-        entries.find_map(|(name, chain)| match self.run(name, packet, DEPTH, &mut { STEPS }) {
-            Outcome::MayPass => None,
-            Outcome::Refused(location) => Some(location),
-            Outcome::Undecided => chain.drops.then_some(RuleLocation { chain: name, rule: None }),
+        self.refusals(packet).find_map(|(place, is_certain)| is_certain.then_some(place))
+    }
+
+    /// For each base chain that may refuse the packet: where, and whether that is certain.
+    pub(super) fn refusals(&self, packet: &Packet) -> impl Iterator<Item = (RuleLocation<'_>, bool)> {
+        let applies = self.family.is_none_or(|family| family == packet.family);
+        let entries = self.chains.iter().filter(move |(_, chain)| applies && chain.hook == Some(packet.hook));
+        entries.filter_map(move |(entry, chain)| {
+            let Outcomes { may_pass, may_return, refusal } = self.run(entry, packet, DEPTH, &mut { STEPS });
+            let by_policy = (may_return && chain.drops).then_some(RuleLocation { entry, chain: entry, rule: None });
+            let by_rule = refusal.map(|(chain, number)| RuleLocation { entry, chain, rule: Some(number) });
+            Some((by_policy.or(by_rule)?, !may_pass && (chain.drops || !may_return)))
         })
     }
 
-    fn run(&self, name: &str, packet: &Packet, depth: usize, steps: &mut usize) -> Outcome<'_> {
+    fn run(&self, name: &str, packet: &Packet, depth: usize, steps: &mut usize) -> Outcomes<'_> {
+        let mut all = Outcomes::default();
         let Some((name, chain)) = self.chains.get_key_value(name).filter(|_| depth > 0) else {
-            return Outcome::MayPass;
+            return Outcomes { may_pass: true, ..all };
         };
-        let mut may_have_left = false;
         for rule in &chain.rules {
-            let Some(left) = steps.checked_sub(1) else { return Outcome::MayPass };
+            let Some(left) = steps.checked_sub(1) else { return Outcomes { may_pass: true, ..all } };
             *steps = left;
             let results = || rule.tests.iter().map(|test| test.holds(packet));
             if results().any(|holds| holds == Some(false)) {
                 continue;
             }
-            let is_certain = results().all(|holds| holds.is_some());
-            let outcome = match &rule.verdict {
-                Verdict::Continue | Verdict::Return => Outcome::Undecided,
-                Verdict::Accept => Outcome::MayPass,
-                Verdict::Refuse => Outcome::Refused(RuleLocation { chain: name, rule: Some(rule.number) }),
+            let none = Outcomes::default();
+            let of_rule = match &rule.verdict {
+                Verdict::Continue => continue,
+                Verdict::Accept => Outcomes { may_pass: true, ..none },
+                Verdict::Return => Outcomes { may_return: true, ..none },
+                Verdict::Refuse => Outcomes { refusal: Some((name, rule.number)), ..none },
                 Verdict::Jump(to) | Verdict::Goto(to) => self.run(to, packet, depth - 1, steps),
             };
-            let leaves = matches!(rule.verdict, Verdict::Return | Verdict::Goto(_));
-            match outcome {
-                Outcome::MayPass => return outcome,
-                Outcome::Refused(_) if is_certain => return if may_have_left { Outcome::Undecided } else { outcome },
-                Outcome::Undecided if leaves && is_certain => return outcome,
-                Outcome::Undecided => may_have_left |= leaves,
-                Outcome::Refused(_) => {}
+            let comes_back = of_rule.may_return && matches!(rule.verdict, Verdict::Jump(_));
+            all.may_pass |= of_rule.may_pass;
+            all.may_return |= of_rule.may_return && !comes_back;
+            all.refusal = of_rule.refusal.or(all.refusal);
+            if !comes_back && results().all(|holds| holds.is_some()) {
+                return all;
             }
         }
-        Outcome::Undecided
+        Outcomes { may_return: true, ..all }
     }
 
     /// The first rule of a chain that refuses every packet, either itself or through the chain that it jumps to.
@@ -218,10 +241,20 @@ impl Test {
         Test::Among { field, mask, spans: vec![(Bound::Included(value.clone()), Bound::Included(value))], negated }
     }
 
-    /// A test of whether the field is one of these ports.
-    pub fn of_ports(field: Field, first: u16, last: u16, negated: bool) -> Self {
-        let span = (Bound::Included(first.to_be_bytes().into()), Bound::Included(last.to_be_bytes().into()));
-        Test::Among { field, mask: vec![0xff; 2], spans: vec![span], negated }
+    /// A test of whether the field is in one of these ranges of ports.
+    pub fn of_ports(field: Field, ranges: impl IntoIterator<Item = [u16; 2]>, negated: bool) -> Self {
+        let span = |ends: [u16; 2]| ends.map(|end| Bound::Included(end.to_be_bytes().into())).into();
+        Test::Among { field, mask: vec![0xff; 2], spans: ranges.into_iter().map(span).collect(), negated }
+    }
+
+    /// A test of whether the destination is an address of this host.
+    pub fn is_local(negated: bool) -> Self {
+        Test::equals(Field::DestinationType, vec![0xff; 4], RTN_LOCAL.to_ne_bytes().into(), negated)
+    }
+
+    /// A test that no ordinary packet passes, such as one for IPv6's routing header.
+    pub fn never() -> Self {
+        Test::Among { field: Field::Family, mask: vec![0xff], spans: Vec::new(), negated: false }
     }
 
     /// The connection has one of these states, as `iptables` numbers them.
@@ -250,11 +283,16 @@ impl Field {
     fn of(self, packet: &Packet) -> Option<Vec<u8>> {
         const IPS_DST_NAT: u32 = 1 << 5;
         let link = |name: &str| name.bytes().chain(std::iter::repeat(0)).take(LINK_NAME_BYTES).collect();
-        let state = if packet.is_answer { ESTABLISHED } else { NEW };
+        const SYN: u8 = 2;
+        let (state, state_of_iptables) = match packet.hook {
+            Hook::Output => (UNTRACKED, UNTRACKED_OF_IPTABLES),
+            _ if packet.is_answer => (ESTABLISHED, ESTABLISHED),
+            _ => (NEW, NEW),
+        };
         Some(match self {
             Field::In => link(&packet.input),
             Field::Out => link(&packet.output),
-            Field::Family => vec![if packet.family == Ip::V4 { 2 } else { 10 }],
+            Field::Family => vec![if packet.family == Ip::V4 { NFPROTO_IPV4 } else { NFPROTO_IPV6 }],
             Field::Transport => vec![super::number_of(packet.transport)],
             Field::Network(offset) => {
                 let values = [Field::Transport.of(packet), packet.from.map(octets), packet.to.map(octets)];
@@ -263,10 +301,18 @@ impl Field {
                 value?.get(offset - start..)?.to_vec()
             }
             Field::DestinationPort => packet.port?.to_be_bytes().into(),
+            Field::DestinationType => (packet.hook == Hook::Input).then(|| RTN_LOCAL.to_ne_bytes().into())?,
+            Field::TransportAndPort => {
+                let [high, low] = packet.port?.to_be_bytes();
+                vec![super::number_of(packet.transport), 0, 0, 0, high, low, 0, 0]
+            }
+            Field::TcpFlags => (!packet.is_answer).then(|| vec![SYN])?,
             Field::AskedPort => packet.asked_port?.to_be_bytes().into(),
             Field::State => u32::from(state).to_ne_bytes().into(),
             Field::Status => (if packet.is_translated { IPS_DST_NAT } else { 0 }).to_ne_bytes().into(),
-            Field::StateOfIptables => (state | if packet.is_translated { DNAT } else { 0 }).to_ne_bytes().into(),
+            Field::StateOfIptables => {
+                (state_of_iptables | if packet.is_translated { DNAT } else { 0 }).to_ne_bytes().into()
+            }
         })
     }
 }

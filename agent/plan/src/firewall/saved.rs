@@ -4,7 +4,7 @@ use ipnet::IpNet;
 
 use super::{
     Chain, Field, Hook, Rule, Ruleset, Test, Verdict, matches, number_of,
-    rules::{DNAT, ESTABLISHED, LINK_NAME_BYTES, NEW, octets},
+    rules::{DNAT, ESTABLISHED, LINK_NAME_BYTES, NEW, UNTRACKED_OF_IPTABLES, octets},
 };
 use crate::nft::{Ip, Protocol};
 
@@ -22,6 +22,7 @@ impl Ruleset {
                     let hook = match *name {
                         ":INPUT" => Some(Hook::Input),
                         ":FORWARD" => Some(Hook::Forward),
+                        ":OUTPUT" => Some(Hook::Output),
                         _ => None,
                     };
                     table.chains.insert(name[1..].to_owned(), Chain { hook, drops: *policy == "DROP", rules: vec![] });
@@ -41,7 +42,12 @@ impl Ruleset {
                 ["-g", to, ..] => return (tests, Verdict::Goto((*to).to_owned())),
                 ["-j", to, ..] if self.chains.contains_key(*to) => return (tests, Verdict::Jump((*to).to_owned())),
                 ["-j", target, ..] => return (tests, Verdict::of_target(target)),
-                ["-m", "comment" | "conntrack" | "state" | "tcp" | "udp", rest @ ..] | ["--comment", _, rest @ ..] => {
+                [
+                    "-m",
+                    "addrtype" | "comment" | "conntrack" | "multiport" | "rt" | "state" | "tcp" | "udp",
+                    rest @ ..,
+                ]
+                | ["--comment", _, rest @ ..] => {
                     words = rest;
                 }
                 [option, rest @ ..] => {
@@ -88,8 +94,11 @@ fn test(family: Ip, option: &str, value: &str, negated: bool) -> Option<Test> {
         Some(Test::equals(Field::Network(offset), octets(net.netmask()), octets(net.network()), negated))
     };
     let ports = |field| {
-        let (first, last) = value.split_once(':').unwrap_or((value, value));
-        Some(Test::of_ports(field, first.parse().ok()?, last.parse().ok()?, negated))
+        let range = |text: &str| {
+            let (first, last) = text.split_once(':').unwrap_or((text, text));
+            Some([first.parse().ok()?, last.parse().ok()?])
+        };
+        Some(Test::of_ports(field, value.split(',').map(range).collect::<Option<Vec<_>>>()?, negated))
     };
     let [_, source, destination] = Field::offsets(family);
     match option {
@@ -107,10 +116,13 @@ fn test(family: Ip, option: &str, value: &str, negated: bool) -> Option<Test> {
             };
             Some(exactly(Field::Transport, vec![number]))
         }
-        "--dport" => ports(Field::DestinationPort),
+        "--dport" | "--dports" => ports(Field::DestinationPort),
+        "--dst-type" => Some(Test::is_local(negated == value.split(',').any(|kind| kind == "LOCAL"))),
+        "--rt-type" => Some(Test::never()),
         "--ctorigdstport" => ports(Field::AskedPort),
         "--state" | "--ctstate" => {
-            let known = [("NEW", NEW), ("ESTABLISHED", ESTABLISHED), ("DNAT", DNAT)];
+            let known =
+                [("NEW", NEW), ("ESTABLISHED", ESTABLISHED), ("DNAT", DNAT), ("UNTRACKED", UNTRACKED_OF_IPTABLES)];
             let named = known.iter().filter(|(name, _)| value.split(',').any(|state| state == *name));
             Some(Test::has_state(named.map(|(_, bit)| bit).sum(), negated))
         }

@@ -10,9 +10,10 @@ use std::{
 
 use super::{
     Access, Action, Addresses, Balanced, End, Flows, Hook, Interface, Ip, Match, Mesh, Protocol, Publication, Rule,
-    Table, at, backend, balance, link_local, mesh, publish, rule, table,
+    Table, admission, at, backend, balance, link_local, mesh, publish, rule, table,
 };
 use crate::{
+    admission::Admission,
     listen::{PROXIED_CLASS, PROXIED_SOURCE},
     names,
     routing::{ARRIVES, others::SourceTable},
@@ -26,6 +27,7 @@ pub struct HostRules {
     /// The bridges, by the name of their link.
     pub bridges: BTreeMap<String, Bridge>,
     pub ports: Shared<Vec<Publication>>,
+    pub admission: Admission,
     pub detours: Shared<Detours>,
     /// The routing tables that the host chooses by a packet's source address.
     pub source_tables: Vec<SourceTable>,
@@ -99,7 +101,7 @@ pub fn host(of: &HostRules) -> Table {
             let mut rules = [publish(&of.ports, local), balance(&of.ingress, local)].concat();
             // Each of these rules translates a new connection, so each must tag it.
             rules.iter_mut().filter(|_| of.keeps_idle).for_each(|rule| rule.matches.push(Match::Tag));
-            [of.left_to_listeners(), rules].concat()
+            [of.left_to_listeners(), if local { Vec::new() } else { admission::gate(of) }, rules].concat()
         };
         chains.push(at(Hook::NatPrerouting, "pre", rules(false)));
         chains.push(at(Hook::NatOutput, "out", rules(true)));

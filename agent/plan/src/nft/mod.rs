@@ -1,5 +1,6 @@
 //! Our nftables tables: what is in each, as text and as values, and the digest by which an observer recognises them.
 
+mod admission;
 mod bridge;
 mod edit;
 mod forward;
@@ -24,6 +25,7 @@ use std::{
 };
 
 pub use crate::ip::Ip;
+pub use admission::{allow_fragments, readmit};
 pub use bridge::{Port, narrowing, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};
@@ -93,8 +95,8 @@ fn idle_policy() -> String {
 /// policy from existing connections.
 pub fn idle() -> Table {
     let rules = || {
-        let keep = rule([Match::Tagged, Match::Tcp], Action::KeepIdle);
-        vec![keep, rule([Match::Tagged], Action::Untag)]
+        let keep = rule([Match::Marked(TAG), Match::Tcp], Action::KeepIdle);
+        vec![keep, rule([Match::Marked(TAG)], Action::Unmark(TAG))]
     };
     guard(vec![
         at(Hook::AfterNatPrerouting, "pre", rules()).into(),
@@ -140,7 +142,6 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
                 !to.is_empty()
             }
             Action::Tag
-            | Action::Untag
             | Action::KeepIdle
             | Action::AddHop(_)
             | Action::Accept
@@ -155,6 +156,11 @@ pub(crate) fn leading_to(of: &Table, these: &Set<Backend>) -> Table {
             | Action::Goto(_)
             | Action::GotoFor(..)
             | Action::Mark(_)
+            | Action::Unmark(_)
+            | Action::SetMark(_)
+            | Action::Copy(_)
+            | Action::AllowFragments
+            | Action::ToLoopback
             | Action::Classify(_)
             | Action::ClampSegments(_)
             | Action::TranslateSource(_)
@@ -235,10 +241,12 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 | Match::Invalid
                 | Match::Tcp
                 | Match::Port(..)
+                | Match::Ports(_)
                 | Match::HasPorts
                 | Match::NotTo(_)
                 | Match::Unreachable(_)
                 | Match::Fragment(_)
+                | Match::AllowsFragments
                 | Match::NotOwnMac(_)
                 | Match::NotOwnV4(_)
                 | Match::NotOwnV6(_)
@@ -252,7 +260,7 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 | Match::FindsNeighbours
                 | Match::VxlanFrom(_)
                 | Match::Tag
-                | Match::Tagged
+                | Match::Marked(_)
                 | Match::Unmarked
                 | Match::FromHere
                 | Match::AskedAt(_)
@@ -263,6 +271,7 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 | Match::Among(..)
                 | Match::AmongAt(..)
                 | Match::Class(_)
+                | Match::NotClass(_)
                 | Match::FromProcess => true,
             })
         });

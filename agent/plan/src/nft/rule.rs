@@ -52,6 +52,10 @@ pub enum Family {
     Idle,
     /// IPv4 and IPv6 that the host forwards ([`crate::forwarding`]).
     Forward,
+    /// First packets that the host's input rules have admitted ([`crate::admission`]).
+    Admit(Ip),
+    /// Copies of such packets that the loopback link receives.
+    Loopback,
     /// IPv4 and IPv6 on the uplink of a sandbox ([`crate::nft::hops`]).
     Hops,
     /// IPv4 and IPv6 in a sandbox whose network enforces its policy ([`crate::nft::policy()`]).
@@ -65,9 +69,15 @@ impl Family {
             Family::Inet | Family::Bridge => names::TABLE,
             Family::Idle => names::IDLE_TABLE,
             Family::Forward => names::FORWARD_TABLE,
+            Family::Admit(_) | Family::Loopback => names::ADMIT_TABLE,
             Family::Hops => names::HOPS_TABLE,
             Family::Policy => names::POLICY_TABLE,
         }
+    }
+
+    /// Whether the table depends on the host's own links. The plan computes it from the observation, so no desired world has it.
+    pub(crate) fn follows_links(self) -> bool {
+        matches!(self, Family::Forward | Family::Admit(_) | Family::Loopback)
     }
 }
 
@@ -163,6 +173,8 @@ pub enum Hook {
     NatPostrouting,
     /// `type filter hook input priority filter`
     FilterInput,
+    /// `type filter hook input priority 2147483645`: after all other programs. At the next priority, IPv6 records the connection.
+    LastInput,
     /// `type filter hook forward priority filter`
     FilterForward,
     /// `type filter hook output priority filter`
@@ -175,12 +187,16 @@ pub enum Hook {
     AfterNatOutput,
     /// `type filter hook postrouting priority srcnat + 1`
     AfterNatPostrouting,
+    /// `type filter hook prerouting priority -2147483647`: before all other programs.
+    FirstPrerouting,
     /// `type filter hook prerouting priority raw`: before connections are tracked.
     RawPrerouting,
     /// `type filter hook output priority raw`
     RawOutput,
     /// `type route hook output priority mangle`: a packet whose mark changes is routed again.
     RouteOutput,
+    /// `type filter hook ingress device lo priority -500`
+    LoopbackIngress,
     /// `type filter hook prerouting priority dstnat`, of a bridge: before br_netfilter and everything else.
     BridgePrerouting,
     /// `type filter hook forward priority filter`, of a bridge: from one port to another.
@@ -223,6 +239,8 @@ pub enum Match {
     Within(BTreeSet<String>),
     Tcp,
     Port(Protocol, u16),
+    /// The destination port is one of these. There is at least one.
+    Ports(BTreeSet<(Protocol, u16)>),
     /// The packet's protocol has ports.
     HasPorts,
     /// On a bridge, the source MAC address differs from this one.
@@ -247,13 +265,15 @@ pub enum Match {
     VxlanFrom(BTreeSet<(IpAddr, Vni)>),
     /// Always matches, and tags the packet ([`TAG`]).
     Tag,
-    Tagged,
+    /// The packet's mark has all of these bits.
+    Marked(u32),
     /// No program has marked the packet.
     Unmarked,
     /// A process has sent the packet. This includes what the kernel has encapsulated for a process of this namespace.
     FromProcess,
     /// The packet's priority is this traffic class, `MAJOR:0`.
     Class(u16),
+    NotClass(u16),
     /// The packet goes from one of these ports to one of [`RETURN_PORTS`].
     Answers(BTreeSet<(Protocol, u16)>),
     /// TCP from one of [`RETURN_PORTS`].
@@ -263,6 +283,8 @@ pub enum Match {
     /// An ICMP or ICMPv6 error: destination unreachable.
     Unreachable(Ip),
     Fragment(Ip),
+    /// In a table for IPv4, the flag "don't fragment" is clear.
+    AllowsFragments,
     /// The source is an address of this host.
     FromHere,
     /// The connection's original destination is in this block.
@@ -315,7 +337,6 @@ pub enum Interface {
 pub enum Action {
     /// Tags the first packet of a connection ([`TAG`]). The next rules apply too.
     Tag,
-    Untag,
     /// Keeps the connection for [`IDLE`].
     KeepIdle,
     /// Adds 1 to the TTL or the hop limit, unless it is 255.
@@ -350,6 +371,16 @@ pub enum Action {
     GotoFor(End, BTreeMap<IpAddr, String>),
     /// Sets these bits of the packet's mark. The next rules apply too.
     Mark(u32),
+    /// Clears these bits of the packet's mark. The next rules apply too.
+    Unmark(u32),
+    /// Replaces the whole mark. The next rules apply too.
+    SetMark(u32),
+    /// Sends an untracked copy of the packet as if this address were its gateway. The next rules apply too.
+    Copy(IpAddr),
+    /// On a link: clears IPv4's flag "don't fragment". The next rules apply too.
+    AllowFragments,
+    /// On a link: sends the frame out through the loopback link.
+    ToLoopback,
     /// Sets [`Match::Class`]. The next rules apply too.
     Classify(u16),
     /// Lowers the MSS that a TCP packet announces. The next rules apply too.

@@ -3,6 +3,7 @@
 use ipnet::IpNet;
 use shoal_common::Vni;
 use std::{
+    collections::BTreeSet,
     fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     ops::RangeInclusive,
@@ -59,15 +60,18 @@ impl fmt::Display for Hook {
             Hook::NatOutput => "type nat hook output priority -100",
             Hook::NatPostrouting => "type nat hook postrouting priority srcnat",
             Hook::FilterInput => "type filter hook input priority filter",
+            Hook::LastInput => "type filter hook input priority 2147483645",
             Hook::FilterForward => "type filter hook forward priority filter",
             Hook::FilterOutput => "type filter hook output priority filter",
             Hook::AfterNatPrerouting => "type filter hook prerouting priority -99",
             Hook::LatePrerouting => "type filter hook prerouting priority 150",
             Hook::AfterNatOutput => "type filter hook output priority -99",
             Hook::AfterNatPostrouting => "type filter hook postrouting priority 101",
+            Hook::FirstPrerouting => "type filter hook prerouting priority -2147483647",
             Hook::RawPrerouting => "type filter hook prerouting priority raw",
             Hook::RawOutput => "type filter hook output priority raw",
             Hook::RouteOutput => "type route hook output priority mangle",
+            Hook::LoopbackIngress => "type filter hook ingress device lo priority -500",
             Hook::BridgePrerouting => "type filter hook prerouting priority dstnat",
             Hook::BridgeForward => "type filter hook forward priority filter",
         })
@@ -153,17 +157,18 @@ impl fmt::Display for Match {
                 write!(f, "{ip} saddr . @th,96,16 . @th,112,16 {{ {} }}", join(peers.iter(), one))
             }
             Match::Tag => write!(f, "{}", Action::Tag),
-            Match::Tagged => write!(f, "meta mark & {TAG:#010x} == {TAG:#010x}"),
+            Match::Marked(bits) => write!(f, "meta mark & {bits:#010x} == {bits:#010x}"),
             Match::Unmarked => f.write_str("meta mark 0x00000000"),
             Match::Class(major) => write!(f, "meta priority {major:x}:0"),
+            Match::NotClass(major) => write!(f, "meta priority != {major:x}:0"),
             // nft cannot ask whether a packet has an owner. But a packet without one matches no comparison, and
             // (uid_t)-1 is no user.
             Match::FromProcess => f.write_str("meta skuid != 4294967295"),
             Match::Port(transport, port) => write!(f, "{transport} dport {port}"),
             Match::HasPorts => f.write_str("meta l4proto { tcp, udp, sctp }"),
+            Match::Ports(these) => write!(f, "meta l4proto . th dport {{ {} }}", ports(these)),
             Match::Answers(these) => {
-                let all = join(these.iter(), |(transport, port)| format!("{transport} . {port}"));
-                write!(f, "meta l4proto . th sport {{ {all} }} th dport {}", port_range(&RETURN_PORTS))
+                write!(f, "meta l4proto . th sport {{ {} }} th dport {}", ports(these), port_range(&RETURN_PORTS))
             }
             Match::FromReturnPort => write!(f, "tcp sport {}", port_range(&RETURN_PORTS)),
             Match::NotTo(Receiver::Host) => f.write_str("meta pkttype != host"),
@@ -173,6 +178,7 @@ impl fmt::Display for Match {
             // More fragments follow, or this one has an offset.
             Match::Fragment(Ip::V4) => f.write_str("ip frag-off & 0x3fff != 0"),
             Match::Fragment(Ip::V6) => f.write_str("ip6 nexthdr 44"),
+            Match::AllowsFragments => f.write_str("ip frag-off & 0x4000 == 0"),
             Match::FromHere => f.write_str("fib saddr type local"),
             Match::AskedAt(net) => write!(f, "ct original {} daddr {}", family_of(net), net_text(net)),
             Match::SentBy(end) => write!(f, "ct direction {}", end.direction()),
@@ -219,6 +225,10 @@ fn neither<T: fmt::Display>(f: &mut fmt::Formatter<'_>, field: &str, these: [Opt
     f.write_str(&all.join(" "))
 }
 
+fn ports(these: &BTreeSet<(Protocol, u16)>) -> String {
+    join(these.iter(), |(transport, port)| format!("{transport} . {port}"))
+}
+
 fn port_range(ports: &RangeInclusive<u16>) -> String {
     format!("{}-{}", ports.start(), ports.end())
 }
@@ -236,6 +246,9 @@ impl fmt::Display for Family {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Family::Inet | Family::Idle | Family::Forward | Family::Hops | Family::Policy => "inet",
+            Family::Admit(Ip::V4) => "ip",
+            Family::Admit(Ip::V6) => "ip6",
+            Family::Loopback => "netdev",
             Family::Bridge => "bridge",
         })
     }
@@ -255,7 +268,6 @@ impl fmt::Display for Action {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Action::Tag => write!(f, "meta mark set meta mark | {TAG:#010x}"),
-            Action::Untag => write!(f, "meta mark set meta mark & {:#010x}", !TAG),
             Action::KeepIdle => write!(f, "ct timeout set \"{IDLE_POLICY}\""),
             // nftables has no addition, so a map does it.
             Action::AddHop(ip) => {
@@ -311,6 +323,11 @@ impl fmt::Display for Action {
             }
             Action::Classify(major) => write!(f, "meta priority set {major:x}:0"),
             Action::Mark(bits) => write!(f, "meta mark set meta mark | {bits:#010x}"),
+            Action::Unmark(bits) => write!(f, "meta mark set meta mark & {:#010x}", !bits),
+            Action::SetMark(mark) => write!(f, "meta mark set {mark:#010x}"),
+            Action::Copy(to) => write!(f, "dup to {to}"),
+            Action::AllowFragments => f.write_str("ip frag-off set ip frag-off & 0xbfff"),
+            Action::ToLoopback => f.write_str("fwd to lo"),
             Action::ClampSegments(bytes) => write!(f, "tcp option maxseg size set {bytes}"),
             Action::TranslateSource(ip) => write!(f, "snat {} to {ip}", family([ip].into_iter())),
             Action::ReturnToIngress(ip) => {

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::Op;
 use crate::{
+    admission::{FILTER_PRIORITY, mark},
     names,
     nft::{self, Edit, Flow, Ip},
     ns::Ns,
@@ -168,6 +169,13 @@ impl fmt::Display for Op {
                         write!(f, "{} {priority} fwmark {mark:#x}/{SOURCE_TABLE:#x} table {table}", rule(ip))
                     }
                 }
+            }
+            Op::AddReentry { ns, index } => {
+                write!(f, "tc -n {ns} filter replace dev lo egress prio {FILTER_PRIORITY} handle {index} bpf")?;
+                write!(f, " # mark {:#x}: mirred ingress redirect to link {index}", mark(*index))
+            }
+            Op::DelReentry { ns, index } => {
+                write!(f, "tc -n {ns} filter del dev lo egress prio {FILTER_PRIORITY} handle {index} bpf")
             }
             Op::ChangeTable { ns, family, gone, come, digest, .. } => {
                 let of = format!("{family} {}", family.table());

@@ -15,8 +15,7 @@ use crate::{
 };
 
 pub(super) fn tables(ns: Ns, want: &Namespace, have: &Namespace, steps: &mut Steps) {
-    // The forwarding table is in no desired world, because it is computed from the observation.
-    let is_surplus = |family: &Family| *family != Family::Forward && !want.tables.contains_key(family);
+    let is_surplus = |family: &Family| !family.follows_links() && !want.tables.contains_key(family);
     for (family, table) in have.tables.iter().filter(|(family, _)| is_surplus(family)) {
         let leads = table.leads.as_ref().is_none_or(|leads| !leads.is_empty());
         let step = if leads { &mut steps.lead_away } else { &mut steps.del_tables };

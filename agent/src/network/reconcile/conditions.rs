@@ -1,9 +1,9 @@
 //! Finds the faults of the host's own network that only its operator can repair.
 
-use shoal_common::{chain, condition::Condition, finding::Code};
+use shoal_common::{chain, condition::Condition};
 use shoal_plan::{
     Ns,
-    firewall::{Hook, Outside, cutting_off, dark_ports, unfiltered_ports},
+    firewall::{Outside, cutting_off, dark_ports},
     nft::Family,
 };
 use std::collections::BTreeMap;
@@ -15,8 +15,6 @@ impl Reconciler {
     pub(super) async fn find_conditions(&mut self) {
         match self.conditions_now().await {
             Ok(now) => {
-                let (notes, now): (Vec<_>, Vec<_>) = now.into_iter().partition(|it| it.is(Code::PortUnfiltered));
-                self.notes = notes;
                 for new in now.iter().filter(|condition| !self.conditions.contains(condition)) {
                     tracing::warn!(code = new.code(), why = new.message(), "this host's network has a problem");
                 }
@@ -25,14 +23,6 @@ impl Reconciler {
             // The check has failed, so the earlier conditions stay.
             Err(error) => tracing::debug!(error = chain(&error), "cannot check the host's network"),
         }
-    }
-
-    /// Updates [`shoal_plan::HostFacts::is_unfiltered`], and returns whether it has changed.
-    pub(super) async fn observe_input_rules(&mut self) -> bool {
-        let Ok(tables) = self.kernel.foreign_rules().await else { return false };
-        let mut input = tables.iter().flat_map(|table| table.chains.values()).filter(|it| it.hook == Some(Hook::Input));
-        let now = input.all(|chain| !chain.drops && chain.rules.is_empty());
-        std::mem::replace(&mut self.facts.is_unfiltered, now) != now
     }
 
     /// Updates [`shoal_plan::HostFacts::routing`], and returns whether it has changed.
@@ -65,17 +55,16 @@ impl Reconciler {
             tracing::debug!(error = chain(&error), "cannot raise the limit of a neighbour table");
         }
         let tables = self.kernel.foreign_rules().await?;
-        let (mut firewall, mut unfiltered) = (None, None);
+        let mut firewall = None;
         if !tables.is_empty() {
             let host = self.kernel.host_facts(self.facts.vtep).await?;
             let outside = Outside { way_out: host.way_out.as_ref().unwrap_or(&host.link), underlay: &host.link };
             firewall =
                 cutting_off(&tables, &self.desired, outside).or_else(|| dark_ports(&tables, &self.desired, outside));
-            unfiltered = unfiltered_ports(&tables, &self.desired, outside);
         }
         Ok(firewall
             .into_iter()
-            .chain(unfiltered)
+            .chain(self.missing_modules())
             .chain(self.routing_condition().await?)
             .chain(capacity.conditions(&self.conditions))
             .collect())

@@ -52,7 +52,6 @@ impl Reconciler {
                 guests: guests.clone(),
                 unlistened,
                 conditions: self.conditions.clone(),
-                notes: self.notes.clone(),
                 lan: self.lan_report(assignment),
             };
             let news = *before != next;

@@ -3,7 +3,7 @@
 use shoal_plan::firewall::{self, Field, Rule, Span, Test, Verdict};
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use super::{Table, number};
+use super::{Table, extension, number};
 use crate::netlink::{
     Refusal, Socket,
     attr::{attribute, attributes, text},
@@ -13,6 +13,10 @@ use crate::netlink::{
 /// NFT_REG_VERDICT, and NFT_REG_1, with which a test of one field begins.
 const VERDICT: u32 = 0;
 const FIRST: u32 = 1;
+/// NFT_REG32_01, which follows a field of up to four bytes in a concatenation.
+const SECOND: u32 = 9;
+const NFT_META_IIF: u32 = 4;
+const NFT_META_OIF: u32 = 5;
 /// NFTA_DATA_VALUE.
 const VALUE: u16 = 1;
 
@@ -24,23 +28,30 @@ pub(super) fn decode(socket: &mut Socket, table: Table<'_>, nth: usize, bytes: &
     const NFTA_RULE_EXPRESSIONS: u16 = 4;
     let mut rule = Rule { number: nth, tests: Vec::new(), verdict: Verdict::Continue, ours: firewall::matches(bytes) };
     let mut loaded: Loaded = None;
+    // Whether the register has the index of a link, and not its name.
+    let mut is_index = false;
     for (_, expression) in attributes(attribute(bytes, NFTA_RULE_EXPRESSIONS).unwrap_or_default()) {
         // NFTA_EXPR_NAME and NFTA_EXPR_DATA. The numbers below are those of each expression's attributes.
         let (name, data) = (attribute(expression, 1).map(text), attribute(expression, 2).unwrap_or_default());
         match name.as_deref().unwrap_or_default() {
             "counter" | "log" => {}
-            kind @ ("meta" | "ct" | "payload") => loaded = field(kind, data).map(|field| (field, None)),
+            // NFTA_META_SREG: a statement that sets something.
+            "meta" if attribute(data, 3).is_some() => {}
+            kind @ ("meta" | "ct" | "payload" | "fib") => {
+                is_index = kind == "meta" && matches!(number(data, 2), Some(NFT_META_IIF | NFT_META_OIF));
+                loaded = load(loaded, field(kind, data), number(data, 1));
+            }
             "bitwise" => loaded = masked(loaded, data),
+            "cmp" if is_index => rule.tests.push(is_loopback(&loaded, data).unwrap_or(Test::Unknown)),
+            "lookup" if is_index => {
+                rule.tests.push(Test::Unknown);
+                rule.verdict = if number(data, 3) == Some(VERDICT) { Verdict::Accept } else { rule.verdict };
+            }
             "cmp" => rule.tests.push(comparison(&loaded, data).unwrap_or(Test::Unknown)),
             "range" => rule.tests.push(range(&loaded, data).unwrap_or(Test::Unknown)),
             "lookup" => {
-                let elements = elements(socket, table, data)?;
+                let elements = elements(socket, table, &loaded, data)?;
                 match (number(data, 3), elements) {
-                    (None, elements) => {
-                        let spans = elements.map(|all| all.into_iter().map(|(span, _)| span).collect());
-                        let test = spans.and_then(|spans| among(&loaded, spans, number(data, 5) == Some(1)));
-                        rule.tests.push(test.unwrap_or(Test::Unknown));
-                    }
                     (Some(VERDICT), Some(elements)) => {
                         let one = |(span, verdict)| {
                             let test = among(&loaded, vec![span], false).unwrap_or(Test::Unknown);
@@ -49,9 +60,11 @@ pub(super) fn decode(socket: &mut Socket, table: Table<'_>, nth: usize, bytes: &
                         return Ok(elements.into_iter().map(one).collect());
                     }
                     (Some(VERDICT), None) => rule.verdict = Verdict::Accept,
-                    (Some(_), _) => {
-                        loaded = None;
-                        rule.tests.push(Test::Unknown);
+                    (result, elements) => {
+                        let spans = elements.map(|all| all.into_iter().map(|(span, _)| span).collect());
+                        let test = spans.and_then(|spans| among(&loaded, spans, number(data, 5) == Some(1)));
+                        rule.tests.push(test.unwrap_or(Test::Unknown));
+                        loaded = loaded.filter(|_| result.is_none());
                     }
                 }
             }
@@ -62,7 +75,7 @@ pub(super) fn decode(socket: &mut Socket, table: Table<'_>, nth: usize, bytes: &
             // The extensions of `iptables`.
             "target" => rule.verdict = Verdict::of_target(&attribute(data, 1).map(text).unwrap_or_default()),
             "match" if attribute(data, 1) == Some(b"comment\0") => {}
-            "match" => rule.tests.extend(extension(data).unwrap_or(vec![Test::Unknown])),
+            "match" => rule.tests.extend(extension::tests(data).unwrap_or(vec![Test::Unknown])),
             _ => {
                 loaded = None;
                 rule.tests.push(Test::Unknown);
@@ -72,13 +85,20 @@ pub(super) fn decode(socket: &mut Socket, table: Table<'_>, nth: usize, bytes: &
     Ok(vec![rule])
 }
 
+/// A load into a later register makes a concatenation.
+fn load(before: Loaded, field: Option<Field>, register: Option<u32>) -> Loaded {
+    match (before, field?, register?) {
+        (_, field, FIRST) => Some((field, None)),
+        (Some((Field::Transport, None)), Field::DestinationPort, SECOND) => Some((Field::TransportAndPort, None)),
+        _ => None,
+    }
+}
+
 fn field(kind: &str, data: &[u8]) -> Option<Field> {
-    // A load into a later register makes a concatenation.
-    number(data, 1).filter(|register| *register == FIRST)?;
     Some(match (kind, number(data, 2)?) {
         // NFT_META_*
-        ("meta", 6) => Field::In,
-        ("meta", 7) => Field::Out,
+        ("meta", NFT_META_IIF | 6) => Field::In,
+        ("meta", NFT_META_OIF | 7) => Field::Out,
         ("meta", 15) => Field::Family,
         ("meta", 16) => Field::Transport,
         // NFT_CT_*
@@ -90,6 +110,9 @@ fn field(kind: &str, data: &[u8]) -> Option<Field> {
         // NFT_PAYLOAD_{NETWORK,TRANSPORT}_HEADER
         ("payload", 1) => Field::Network(number(data, 3)?.try_into().ok()?),
         ("payload", 2) if number(data, 3) == Some(2) => Field::DestinationPort,
+        ("payload", 2) if number(data, 3) == Some(13) => Field::TcpFlags,
+        // NFT_FIB_RESULT_ADDRTYPE, and NFTA_FIB_F_DADDR
+        ("fib", 3) if number(data, 3) == Some(2) => Field::DestinationType,
         _ => return None,
     })
 }
@@ -118,6 +141,12 @@ fn comparison(loaded: &Loaded, data: &[u8]) -> Option<Test> {
     among(loaded, vec![span], negated)
 }
 
+/// A comparison with the index of a link. Only that of the loopback link is the same everywhere.
+fn is_loopback(loaded: &Loaded, data: &[u8]) -> Option<Test> {
+    let (Some((field, None)), how @ (0 | 1)) = (loaded, number(data, 2)?) else { return None };
+    (value(data, 3)? == 1u32.to_ne_bytes()).then(|| Test::equals(*field, vec![0xff; 3], b"lo\0".into(), how == 1))
+}
+
 /// Older versions of `nft` write a range as two comparisons, unless it is negated.
 fn range(loaded: &Loaded, data: &[u8]) -> Option<Test> {
     const NFT_RANGE_NEQ: u32 = 1;
@@ -133,24 +162,37 @@ fn among(loaded: &Loaded, spans: Vec<Span>, negated: bool) -> Option<Test> {
     (mask.len() == value.len()).then_some(Test::Among { field, mask, spans, negated })
 }
 
-/// The keys of the set that a lookup uses, with their verdicts if it is a verdict map. Returns `None` for a named set,
-/// because a block list may have a million elements.
-fn elements(socket: &mut Socket, table: Table<'_>, lookup: &[u8]) -> Result<Option<Vec<(Span, Verdict)>>, Refusal> {
+/// The keys of the set that a lookup uses, with their verdicts if it is a verdict map. Returns `None` for a named set
+/// of anything but ports, because a block list may have a million elements.
+fn elements(
+    socket: &mut Socket,
+    table: Table<'_>,
+    loaded: &Loaded,
+    lookup: &[u8],
+) -> Result<Option<Vec<(Span, Verdict)>>, Refusal> {
     const NFT_SET_ELEM_INTERVAL_END: u32 = 1;
-    let Some(set) = attribute(lookup, 1).map(text).filter(|set| set.starts_with("__")) else { return Ok(None) };
+    const NFTA_SET_ELEM_KEY_END: u16 = 10;
+    let has_ports = matches!(loaded, Some((Field::DestinationPort | Field::TransportAndPort, _)));
+    let Some(set) = attribute(lookup, 1).map(text).filter(|set| has_ports || set.starts_with("__")) else {
+        return Ok(None);
+    };
     let Some(has_ranges) = nftables::has_ranges(socket, table.0, table.1, &set)? else { return Ok(None) };
     let mut keys = Vec::new();
     absent_is_empty(nftables::elements(socket, table.0, table.1, &set, |element| {
         // NFTA_SET_ELEM_{KEY,DATA,FLAGS}
         let begins = number(element, 3).is_none_or(|flags| flags & NFT_SET_ELEM_INTERVAL_END == 0);
-        keys.extend(value(element, 1).map(|key| (key, begins, verdict(attribute(element, 2)))));
+        let last = value(element, NFTA_SET_ELEM_KEY_END);
+        keys.extend(value(element, 1).map(|key| (key, begins, verdict(attribute(element, 2)), last)));
     }))?;
     // A range ends where the next key is, which may begin another range too.
     keys.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
-    let beginnings = keys.iter().enumerate().filter(|(_, (_, begins, _))| *begins);
-    let span = |(nth, (key, _, verdict)): (usize, &(Vec<u8>, bool, Verdict))| {
+    let beginnings = keys.iter().enumerate().filter(|(_, (_, begins, ..))| *begins);
+    let span = |(nth, (key, _, verdict, last)): (usize, &(Vec<u8>, bool, Verdict, Option<Vec<u8>>))| {
         let next = || keys.get(nth + 1).map_or(Unbounded, |(next, ..)| Excluded(next.clone()));
-        ((Included(key.clone()), if has_ranges { next() } else { Included(key.clone()) }), verdict.clone())
+        // An element of a concatenation has its own end.
+        let is_open = has_ranges && !matches!(loaded, Some((Field::TransportAndPort, _)));
+        let end = if is_open { next() } else { Included(last.as_ref().unwrap_or(key).clone()) };
+        ((Included(key.clone()), end), verdict.clone())
     };
     Ok(Some(beginnings.map(span).collect()))
 }
@@ -167,27 +209,4 @@ fn verdict(data: Option<&[u8]>) -> Verdict {
         (Some(-5), _) => Verdict::Return,
         _ => Verdict::Accept,
     }
-}
-
-/// Decodes `-m conntrack` or `-m state`, as far as it tests the connection's state and its original port.
-fn extension(data: &[u8]) -> Option<Vec<Test>> {
-    /// Offsets in `struct xt_conntrack_mtinfo3`.
-    const ORIGDST_PORT: usize = 140;
-    const MATCH_FLAGS: usize = 146;
-    const INVERT_FLAGS: usize = 148;
-    const STATE_MASK: usize = 150;
-    const ORIGDST_PORT_HIGH: usize = 156;
-    const XT_CONNTRACK_STATE: u16 = 1;
-    const XT_CONNTRACK_ORIGDST_PORT: u16 = 1 << 9;
-    const XT_CONNTRACK_STATE_ALIAS: u16 = 1 << 13;
-    let is_known = attribute(data, 1) == Some(b"conntrack\0") && number(data, 2) == Some(3);
-    let info = attribute(data, 3).filter(|_| is_known)?;
-    let word = |at: usize| info.get(at..)?.first_chunk().copied().map(u16::from_ne_bytes);
-    let (flags, inverted) = (word(MATCH_FLAGS)?, word(INVERT_FLAGS)?);
-    let state = Test::has_state(word(STATE_MASK)?, inverted & XT_CONNTRACK_STATE != 0);
-    let (first, last) = (word(ORIGDST_PORT)?, word(ORIGDST_PORT_HIGH)?);
-    let port = Test::of_ports(Field::AskedPort, first, last, inverted & XT_CONNTRACK_ORIGDST_PORT != 0);
-    let known = XT_CONNTRACK_STATE | XT_CONNTRACK_STATE_ALIAS | XT_CONNTRACK_ORIGDST_PORT;
-    let tests = [(XT_CONNTRACK_STATE, state), (XT_CONNTRACK_ORIGDST_PORT, port), (!known, Test::Unknown)];
-    Some(tests.into_iter().filter(|(bits, _)| flags & bits != 0).map(|(_, test)| test).collect())
 }

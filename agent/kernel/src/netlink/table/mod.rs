@@ -1,6 +1,7 @@
 //! Writes nftables tables. Each table becomes the messages of one transaction (`linux/netfilter/nf_tables.h`), the same
 //! ones that `nft` would send for the table's text. The tests compare the two.
 
+mod action;
 mod expression;
 mod rule;
 mod set;
@@ -147,6 +148,7 @@ impl Table<'_> {
             let (kind, at, priority): (_, u32, i32) = match hook {
                 Hook::NatPrerouting => ("nat", 0, -100),
                 Hook::FilterInput => ("filter", 1, 0),
+                Hook::LastInput => ("filter", 1, i32::MAX - 2),
                 Hook::FilterForward => ("filter", 2, 0),
                 Hook::FilterOutput => ("filter", 3, 0),
                 Hook::NatOutput => ("nat", 3, -100),
@@ -155,9 +157,11 @@ impl Table<'_> {
                 Hook::LatePrerouting => ("filter", 0, 150),
                 Hook::AfterNatOutput => ("filter", 3, -99),
                 Hook::AfterNatPostrouting => ("filter", 4, 101),
+                Hook::FirstPrerouting => ("filter", 0, i32::MIN + 1),
                 Hook::RawPrerouting => ("filter", 0, -300),
                 Hook::RawOutput => ("filter", 3, -300),
                 Hook::RouteOutput => ("route", 3, -150),
+                Hook::LoopbackIngress => ("filter", 0, -500),
                 Hook::BridgePrerouting => ("filter", 0, -300),
                 Hook::BridgeForward => ("filter", 2, -200),
             };
@@ -166,6 +170,9 @@ impl Table<'_> {
             nest(b, 4, |b| {
                 number(b, 1, at);
                 push(b, 2, &priority.to_be_bytes());
+                if hook == Hook::LoopbackIngress {
+                    string(b, 3, "lo");
+                }
             });
         })
     }

@@ -1,37 +1,31 @@
-//! The expressions for each match and each action of a rule.
+//! The expressions for each match of a rule.
 
 use shoal_common::Vni;
-use shoal_plan::nft::{
-    Action, DROPS_BYTES, DROPS_GROUP, End, IDLE_POLICY, Ip, Map, Match, Protocol, RETURN_PORTS, Receiver, TAG,
-    vni_halves,
+use shoal_plan::nft::{Ip, Match, Protocol, RETURN_PORTS, Receiver, TAG, vni_halves};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
 };
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use super::{
-    NF_ACCEPT,
     expression::{
-        ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Expressions, Family, LINK_HEADER, NFPROTO_IPV4, NFPROTO_IPV6,
-        NFT_CMP_GTE, NFT_CMP_LTE, NFT_META_L4PROTO, NFT_META_PROTOCOL, REG_1, REG_2, REG32_01, VERDICT, family,
-        port_bytes,
+        ETHERTYPE_ARP, ETHERTYPE_IPV4, ETHERTYPE_IPV6, Expressions, LINK_HEADER, NFT_CMP_GTE, NFT_CMP_LTE,
+        NFT_META_L4PROTO, NFT_META_PROTOCOL, REG_1, REG_2, REG32_01, family, port_bytes,
     },
-    number, push,
+    number,
     set::{
-        Element, IFNAME_BYTES, NFT_GOTO, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_PORT, TYPE_PROTOCOL, Value,
-        bytes_of, padded, verdict,
+        Element, IFNAME_BYTES, Set, TYPE_BITS, TYPE_ICMPV6, TYPE_IFNAME, TYPE_PORT, TYPE_PROTOCOL, bytes_of, padded,
     },
-    string,
 };
 
-const NF_DROP: i32 = 0;
-const NFT_META_MARK: u32 = 3;
-const NFT_META_IIFNAME: u32 = 6;
-const NFT_META_PKTTYPE: u32 = 19;
+pub(super) const NFT_META_PRIORITY: u32 = 2;
+pub(super) const NFT_META_MARK: u32 = 3;
+pub(super) const NFT_META_IIFNAME: u32 = 6;
+pub(super) const NFT_META_PKTTYPE: u32 = 19;
 /// `linux/if_packet.h`
-const PACKET_HOST: u8 = 0;
+pub(super) const PACKET_HOST: u8 = 0;
 
-const NFT_META_PRIORITY: u32 = 2;
-
-fn class(major: u16) -> [u8; 4] {
+pub(super) fn class(major: u16) -> [u8; 4] {
     (u32::from(major) << 16).to_ne_bytes()
 }
 
@@ -209,38 +203,27 @@ impl Expressions<'_> {
                 self.lookup(set, true, None);
             }
             Match::Tag => self.tag(!TAG, TAG),
-            Match::Tagged => {
+            Match::Marked(bits) => {
                 self.meta(NFT_META_MARK, REG_1);
-                self.masked(&TAG.to_ne_bytes());
-                self.compare(true, &TAG.to_ne_bytes());
+                self.masked(&bits.to_ne_bytes());
+                self.compare(true, &bits.to_ne_bytes());
             }
             Match::Unmarked => {
                 self.meta(NFT_META_MARK, REG_1);
                 self.compare(true, &[0; 4]);
             }
-            Match::Class(major) => {
+            Match::Class(major) | Match::NotClass(major) => {
                 self.meta(NFT_META_PRIORITY, REG_1);
-                self.compare(true, &class(*major));
+                self.compare(matches!(matched, Match::Class(_)), &class(*major));
             }
             Match::FromProcess => {
                 const NFT_META_SKUID: u32 = 10;
                 self.meta(NFT_META_SKUID, REG_1);
                 self.compare(false, &u32::MAX.to_ne_bytes());
             }
+            Match::Ports(these) => self.port_among(2, these),
             Match::Answers(these) => {
-                self.meta(NFT_META_L4PROTO, REG_1);
-                self.payload(2, 0, 2, REG32_01);
-                let one = |(transport, port): &(Protocol, u16)| Element {
-                    key: [protocol_bytes(*transport), port_bytes(*port)].concat(),
-                    value: None,
-                };
-                let set = Set {
-                    key_type: TYPE_PROTOCOL << TYPE_BITS | TYPE_PORT,
-                    key_bytes: 8,
-                    value: None,
-                    elements: these.iter().map(one).collect(),
-                };
-                self.lookup(set, true, None);
+                self.port_among(0, these);
                 self.payload(2, 2, 2, REG_1);
                 self.ordered(NFT_CMP_GTE, &RETURN_PORTS.start().to_be_bytes());
                 self.ordered(NFT_CMP_LTE, &RETURN_PORTS.end().to_be_bytes());
@@ -272,6 +255,11 @@ impl Expressions<'_> {
                 self.payload(1, 6, 2, REG_1);
                 self.masked(&[0x3f, 0xff]);
                 self.compare(false, &[0, 0]);
+            }
+            Match::AllowsFragments => {
+                self.payload(1, 6, 2, REG_1);
+                self.masked(&[0x40, 0]);
+                self.compare(true, &[0, 0]);
             }
             Match::Fragment(Ip::V6) => {
                 const NEXTHDR_FRAGMENT: u8 = 44;
@@ -315,168 +303,30 @@ impl Expressions<'_> {
         }
     }
 
-    /// Changes the packet's mark: keeps the `keep` bits and sets the `set` bits.
-    fn tag(&mut self, keep: u32, set: u32) {
-        self.meta(NFT_META_MARK, REG_1);
-        self.mixed(&keep.to_ne_bytes(), &set.to_ne_bytes());
-        self.set_meta(NFT_META_MARK);
-    }
-
-    pub(super) fn action(&mut self, action: &Action) {
-        match action {
-            Action::Tag => self.tag(!TAG, TAG),
-            Action::Untag => self.tag(!TAG, 0),
-            Action::KeepIdle => {
-                const NFT_OBJECT_CT_TIMEOUT: u32 = 7;
-                self.push("objref", |b| {
-                    number(b, 1, NFT_OBJECT_CT_TIMEOUT);
-                    string(b, 2, IDLE_POLICY);
-                });
-            }
-            Action::AddHop(ip) => self.add_hop(*ip),
-            Action::Accept => self.immediate(VERDICT, |b| verdict(b, NF_ACCEPT, None)),
-            Action::Drop | Action::DropAndLog => {
-                self.push("counter", |b| {
-                    push(b, 1, &0u64.to_be_bytes());
-                    push(b, 2, &0u64.to_be_bytes());
-                });
-                if *action == Action::DropAndLog {
-                    self.push("log", |b| {
-                        push(b, 1, &DROPS_GROUP.to_be_bytes());
-                        number(b, 3, DROPS_BYTES);
-                    });
-                }
-                self.immediate(VERDICT, |b| verdict(b, NF_DROP, None));
-            }
-            Action::Masquerade => self.push("masq", |_| {}),
-            Action::MarkByPort => {
-                self.immediate(REG_1, |b| push(b, 1, &RETURN_PORTS.start().to_be_bytes()));
-                self.immediate(REG_2, |b| push(b, 1, &RETURN_PORTS.end().to_be_bytes()));
-                self.renumber(REG_1, REG_2);
-            }
-            Action::TakeIn(bridge) => {
-                self.immediate(REG_1, |b| push(b, 1, &bridge.0));
-                self.rewrite(LINK_HEADER, 0, 6, None);
-                self.immediate(REG_1, |b| push(b, 1, &[PACKET_HOST]));
-                self.set_meta(NFT_META_PKTTYPE);
-            }
-            Action::Reset => self.reject(1, 0),
-            Action::Reject => {
-                // Port unreachable: for ICMP, for ICMPv6, or for whichever the packet is.
-                let (kind, code) = match self.network {
-                    NFPROTO_IPV4 => (0, 3),
-                    NFPROTO_IPV6 => (0, 4),
-                    _ => (2, 1),
-                };
-                self.reject(kind, code);
-            }
-            Action::TranslateToOneOf(these) => {
-                let family = family(these.iter().copied());
-                if let (1, Some(one)) = (these.len(), these.first()) {
-                    self.immediate(REG_1, |b| push(b, 1, &bytes_of(*one)));
-                } else {
-                    self.choose(family.type_, family.bytes, these.iter().map(|ip| bytes_of(*ip)).collect());
-                }
-                self.translate(family, None);
-            }
-            Action::TranslateToEither(these) => {
-                let family = family(these.iter().map(SocketAddr::ip));
-                let all = these.iter().map(|to| [bytes_of(to.ip()), port_bytes(to.port())].concat()).collect();
-                self.choose(family.type_ << TYPE_BITS | TYPE_PORT, family.bytes + 4, all);
-                self.translate(family, Some(family.second));
-            }
-            Action::TranslateTo(ip, port) => {
-                self.immediate(REG_1, |b| push(b, 1, &bytes_of(*ip)));
-                self.immediate(REG_2, |b| push(b, 1, &port.to_be_bytes()));
-                self.translate(family([*ip]), Some(REG_2));
-            }
-            Action::TranslateByPort(ports) => {
-                let family = family(ports.values().next().map(SocketAddr::ip));
-                self.meta(NFT_META_L4PROTO, REG_1);
-                self.payload(2, 2, 2, REG32_01);
-                let one = |((transport, port), to): (&(Protocol, u16), &SocketAddr)| Element {
-                    key: [protocol_bytes(*transport), port_bytes(*port)].concat(),
-                    value: Some(Value::Bytes([bytes_of(to.ip()), port_bytes(to.port())].concat())),
-                };
-                let set = Set {
-                    key_type: TYPE_PROTOCOL << TYPE_BITS | TYPE_PORT,
-                    key_bytes: 8,
-                    value: Some((family.type_ << TYPE_BITS | TYPE_PORT, family.bytes + 4)),
-                    elements: ports.iter().map(one).collect(),
-                };
-                self.lookup(set, true, Some(REG_1));
-                self.translate(family, Some(family.second));
-            }
-            Action::GotoBy(map) => {
-                match *map {
-                    Map::Links => self.meta(NFT_META_IIFNAME, REG_1),
-                    Map::Vips(ip) => {
-                        let family = Family::from(ip);
-                        self.of_family(family);
-                        self.payload(1, family.destination, family.bytes, REG_1);
-                    }
-                }
-                self.push("lookup", |b| {
-                    number(b, 2, REG_1);
-                    number(b, 3, VERDICT);
-                    string(b, 1, map.name());
-                });
-            }
-            Action::Goto(chain) => self.immediate(VERDICT, |b| verdict(b, NFT_GOTO, Some(chain))),
-            Action::GotoFor(end, chains) => self.goto_for(*end, chains),
-            Action::Classify(major) => {
-                self.immediate(REG_1, |b| push(b, 1, &class(*major)));
-                self.set_meta(NFT_META_PRIORITY);
-            }
-            Action::Mark(bits) => self.tag(!bits, *bits),
-            Action::ClampSegments(bytes) => {
-                const TCPOPT_MSS: u8 = 2;
-                const NFT_EXTHDR_OP_TCPOPT: u32 = 1;
-                self.immediate(REG_1, |b| push(b, 1, &bytes.to_be_bytes()));
-                self.push("exthdr", |b| {
-                    number(b, 7, REG_1);
-                    push(b, 2, &[TCPOPT_MSS]);
-                    number(b, 3, 2);
-                    number(b, 4, 2);
-                    number(b, 6, NFT_EXTHDR_OP_TCPOPT);
-                });
-            }
-            Action::TranslateSource(ip) => {
-                self.immediate(REG_1, |b| push(b, 1, &bytes_of(*ip)));
-                self.push("nat", |b| {
-                    number(b, 1, 0);
-                    number(b, 2, family([*ip]).protocol.into());
-                    number(b, 3, REG_1);
-                });
-            }
-            Action::ReturnToIngress(ip) => {
-                let family = Family::from(*ip);
-                self.of_family(family);
-                self.payload(1, family.source + family.bytes - 4, 4, REG_1);
-                self.masked(&shoal_plan::mesh::INGRESS_BITS.to_be_bytes());
-                self.rewrite(LINK_HEADER, 2, 4, None);
-            }
-            Action::Untrack => self.push("notrack", |_| {}),
-            Action::ReplacePort { sender, transport, old, new } => {
-                let offset = if *sender == End::Client { 2 } else { 0 };
-                let checksum = if *transport == Protocol::Tcp { 16 } else { 6 };
-                self.of_transport(protocol(*transport));
-                self.payload(2, offset, 2, REG_1);
-                self.compare(true, &old.to_be_bytes());
-                self.immediate(REG_1, |b| push(b, 1, &new.to_be_bytes()));
-                self.rewrite(2, offset, 2, Some(checksum));
-            }
-            Action::GotoOneOf(shares) => self.goto_one_of(shares),
-        }
+    /// Checks whether the protocol and the port at `offset` of the transport header are among these.
+    fn port_among(&mut self, offset: u32, these: &BTreeSet<(Protocol, u16)>) {
+        self.meta(NFT_META_L4PROTO, REG_1);
+        self.payload(2, offset, 2, REG32_01);
+        let one = |(transport, port): &(Protocol, u16)| Element {
+            key: [protocol_bytes(*transport), port_bytes(*port)].concat(),
+            value: None,
+        };
+        let set = Set {
+            key_type: TYPE_PROTOCOL << TYPE_BITS | TYPE_PORT,
+            key_bytes: 8,
+            value: None,
+            elements: these.iter().map(one).collect(),
+        };
+        self.lookup(set, true, None);
     }
 }
 
 /// A protocol as part of a key.
-fn protocol_bytes(transport: Protocol) -> Vec<u8> {
+pub(super) fn protocol_bytes(transport: Protocol) -> Vec<u8> {
     vec![protocol(transport), 0, 0, 0]
 }
 
-fn protocol(transport: Protocol) -> u8 {
+pub(super) fn protocol(transport: Protocol) -> u8 {
     match transport {
         Protocol::Tcp => 6,
         Protocol::Udp => 17,

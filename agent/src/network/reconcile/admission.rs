@@ -1,0 +1,61 @@
+//! Decides how the host's input rules count for its published ports ([`shoal_plan::admission`]).
+
+use shoal_common::{condition::Condition, finding::Code};
+use shoal_plan::{
+    admission::Admission,
+    firewall::{ClosedPorts, Hook, Ruleset, closed_ports},
+};
+
+use super::Reconciler;
+
+impl Reconciler {
+    /// Updates the facts that follow from the rules of other programs, and returns whether one has changed.
+    pub(super) async fn observe_input_rules(&mut self) -> bool {
+        let Ok(tables) = self.kernel.foreign_rules().await else { return false };
+        let filters_at = |hook| {
+            let chains = tables.iter().flat_map(|table| table.chains.values());
+            chains.filter(|it| it.hook == Some(hook)).any(|chain| chain.drops || !chain.rules.is_empty())
+        };
+        let is_unfiltered = !filters_at(Hook::Input);
+        // After the translation, a rule would not see the published port either.
+        let admission = if is_unfiltered && !filters_at(Hook::Translated) {
+            Admission::Everybody
+        } else if self.can_readmit().await {
+            Admission::ByInputRules
+        } else {
+            let Ok(closed) = self.closed_by(&tables).await else { return false };
+            let each = |it: ClosedPorts| {
+                let ClosedPorts { transport, ports, closure, .. } = it;
+                closure.certain.into_iter().flat_map(move |ip| ports.clone().map(move |port| (ip, transport, port)))
+            };
+            Admission::Except(closed.into_iter().flat_map(each).collect())
+        };
+        let before = (self.facts.is_unfiltered, std::mem::replace(&mut self.facts.admission, admission));
+        self.facts.is_unfiltered = is_unfiltered;
+        (before.0, &before.1) != (is_unfiltered, &self.facts.admission)
+    }
+
+    /// The first check loads modules, so a host without rules never makes it.
+    async fn can_readmit(&mut self) -> bool {
+        if !self.has_readmitted {
+            let checked = self.kernel.readmits().await;
+            self.has_readmitted = checked.inspect_err(|why| tracing::debug!(%why, "cannot readmit packets")).is_ok();
+        }
+        self.has_readmitted
+    }
+
+    /// The published ports that these tables close on the link of the default route.
+    pub(super) async fn closed_by(&self, tables: &[Ruleset]) -> Result<Vec<ClosedPorts>, shoal_kernel::Error> {
+        let host = self.kernel.host_facts(self.facts.vtep).await?;
+        let mut inlets = self.kernel.inlets().await?;
+        inlets.retain(|link, _| link == host.way_out.as_ref().unwrap_or(&host.link));
+        Ok(closed_ports(tables, self.ports.listeners().keys().filter_map(|it| it.port_for_others()), &inlets))
+    }
+
+    pub(super) fn missing_modules(&self) -> Option<Condition> {
+        let why = "the input rules cannot judge the clients of published ports, so each port is open or closed to all of them: \
+                   the kernel needs the modules nft_dup_ipv4, nft_dup_ipv6, nft_fwd_netdev, sch_ingress, cls_bpf and act_mirred";
+        let is_concerned = matches!(self.facts.admission, Admission::Except(_)) && !self.ports.listeners().is_empty();
+        is_concerned.then(|| Condition::warning(Code::ModuleMissing, why))
+    }
+}
