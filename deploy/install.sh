@@ -169,9 +169,18 @@ try_package() {
     build=$(build_of Client "$new")
     level=$(level_in "$build")
     [ ! -e $settings ] || said=$("$new" config check 2>&1 </dev/null) || fail "the new daemon would not start with these settings: $said"
+    check_ports
     rm -r "$work/files"
     check_level
     [ $may_skip = yes ] || check_step
+}
+
+# From feature level 9 on, the host's input rules count for published ports. Sets `closing`.
+check_ports() {
+    closing=
+    is_member && [ "$level" -ge 9 ] && [ "$(level_in "$(build_of Client shoal)")" -lt 9 ] || return 0
+    closing=$("$new" closing-ports 2>&1 </dev/null) || closing="cannot tell which published ports will close: $closing"
+    [ -z "$closing" ] || echo "$closing" | while read -r line; do warn "$line"; done
 }
 
 # info NAME: prints that line of `shoal info`.

@@ -126,7 +126,10 @@ async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         false => None,
     };
     let mut all = staged(&up, &a.package, cluster.level()).await?;
-    let level = one_by_one(client, &mut all, unlock_key.as_deref(), a.yes).await;
+    let level = match confirm_ports(&all, a.yes) {
+        Ok(()) => one_by_one(client, &mut all, unlock_key.as_deref(), a.yes).await,
+        Err(failure) => Err(failure),
+    };
     for server in all.values().filter(|server| server.needs_package) {
         server.clean().await;
     }
@@ -181,6 +184,20 @@ async fn staged(nodes: &[pb::Node], packages: &[PathBuf], level: u32) -> Result<
     };
     servers::refuse(&all, all.iter().zip(nodes).filter_map(problem).collect()).await?;
     Ok(nodes.iter().map(|node| NodeId(node.id).to_string()).zip(all).collect())
+}
+
+/// Lists the ports that the hosts' firewalls will close. Each host closes them with its own upgrade, so the question comes first.
+fn confirm_ports(all: &BTreeMap<String, Server>, is_confirmed: bool) -> Result<(), Failure> {
+    let mut hosts: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for server in all.values() {
+        server.closing_ports.iter().for_each(|line| hosts.entry(line).or_default().push(server.to.to_string()));
+    }
+    if hosts.is_empty() {
+        return Ok(());
+    }
+    out::line("Published ports will obey the firewall of each host:")?;
+    hosts.iter().try_for_each(|(line, hosts)| out::row(format!("  - {}: {line}", hosts.join(", "))))?;
+    if is_confirmed { Ok(()) } else { confirm("These ports close unless you open them first.", "go on") }
 }
 
 /// Returns the cluster's feature level.
@@ -288,8 +305,12 @@ fn confirm_last(host: &str) -> Result<(), Failure> {
     let warning = format!(
         "{host} is the last host of the old feature level. After it, the level rises, and no host can go back."
     );
+    confirm(&warning, "upgrade it")
+}
+
+fn confirm(warning: &str, action: &str) -> Result<(), Failure> {
     if stdin().is_terminal() {
-        out::note(format!("{warning} Upgrade it? [y/N]"));
+        out::note(format!("{warning} Do you want to {action}? [y/N]"));
         if stdin()
             .lines()
             .next()
@@ -299,7 +320,7 @@ fn confirm_last(host: &str) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    Err(Failure::new(Exit::NotConverged, format!("{warning} To upgrade it, run this command again with --yes.")))
+    Err(Failure::new(Exit::NotConverged, format!("{warning} To {action}, run this command again with --yes.")))
 }
 
 fn words(check: &Check) -> Result<(), Failure> {

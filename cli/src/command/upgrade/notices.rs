@@ -75,6 +75,7 @@ pub(super) fn of_cluster(Answers { services, mounts, nodes }: &Answers) -> Vec<N
     let defaults = changed_defaults(services, &|_, _| true).into_iter().map(later);
     of_transport(nodes)
         .into_iter()
+        .chain(exposure::of_firewalls(services).filter(|_| !nodes.is_empty()))
         .chain(defaults)
         .chain(jobs::notice(services))
         .chain(jobs::of_single_tasks(services))

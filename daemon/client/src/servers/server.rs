@@ -25,6 +25,7 @@ const ADMIT: &str = include_str!("admit.sh");
 const HOST_FACTS: &str = r#"! is_member || echo "fact member yes"; echo "fact advertises $(setting advertise-addr '')"
 "#;
 const PACKAGE_FACTS: &str = r#"echo "fact level $level"; ! runs_package || echo "fact runs yes"; echo "fact held $(apt-mark showhold shoal)"
+echo "$closing" | sed 's/^/fact closing /'
 "#;
 /// Prints an id that differs after each start of the daemon.
 const START_FACT: &str = "echo \"fact start $(systemctl show --property InvocationID --value shoal)\"\n";
@@ -71,6 +72,8 @@ pub struct Server {
     pub needs_package: bool,
     /// The highest feature level that the package knows, if one was named.
     pub package_level: Option<u32>,
+    /// A line for each range of published ports that its firewall will close under the package.
+    pub closing_ports: Vec<String>,
     /// Identifies the run of its daemon at the time when that was found to be of the package's build.
     start: String,
     attendance: Attendance,
@@ -86,6 +89,7 @@ impl Server {
             member: None,
             needs_package: false,
             package_level: None,
+            closing_ports: Vec::new(),
             start: String::new(),
             attendance,
         }
@@ -147,6 +151,7 @@ impl Server {
         let (line, script) = (format!("sh -s -- --check {STAGED}"), [INSTALL, PACKAGE_FACTS, START_FACT].concat());
         let said = self.run("cannot use the package", &line, script.as_bytes()).await?;
         self.package_level = facts(&said, "level").next().and_then(|level| level.parse().ok());
+        self.closing_ports = facts(&said, "closing").map(str::to_owned).collect();
         let needs_package = !is_installed || facts(&said, "runs").next().is_none();
         if needs_package && facts(&said, "held").next().is_some() {
             return Err(self.refused("has a hold on the package: run 'apt-mark unhold shoal' there"));

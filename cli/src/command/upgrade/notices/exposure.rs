@@ -1,10 +1,22 @@
-//! The services whose ports or routes are public by omission, and the routes that ask for a password.
+//! The services whose ports will obey firewalls or are public by omission, and the routes that ask for a password.
 
 use shoal_common::{label, route::is_below};
 use shoal_flags::service::Spec;
 use shoal_proto::pb;
 
 use super::Notice;
+
+/// Only a host knows its firewall, so this names all services that other machines may reach.
+pub(super) fn of_firewalls(services: &[pb::Service]) -> Option<Notice> {
+    let specs = services.iter().filter_map(|it| Spec::try_from(it.spec.clone()?).ok());
+    let public = specs.filter(|it| it.publish.iter().any(|port| port.host_ip.is_none_or(|ip| !ip.is_loopback())));
+    Notice::new(
+        public.map(|it| it.name.to_string()).collect(),
+        "on each upgraded host, its ports and those of containers admit only the clients that the host's firewall admits",
+        "open them there, as with 'ufw allow PORT'; before they change a host, 'cluster upgrade --package' and 'install.sh --check \
+         FILE.deb' list each port that will close",
+    )
+}
 
 pub(super) fn notices(services: &[pb::Service]) -> impl Iterator<Item = Notice> {
     let specs = Vec::from_iter(services.iter().filter_map(|it| Spec::try_from(it.spec.clone()?).ok()));
