@@ -74,6 +74,13 @@ outside() {
     done
 }
 check "the published port answers from outside, on each machine" outside
+denies() { each nft "table inet mine; delete table inet mine; table inet mine { chain input { type filter hook input priority 0; $1; }; }"; }
+is_refused() { grep 'curl: (7)' <(hosts=$1 outside 2>&1); }
+check "their input rules refuse it" denies 'tcp dport 8080 reject with tcp reset'
+check "no machine answers there" within 60 all is_refused
+check "their input rules refuse only another port" denies 'tcp dport 25 drop'
+check "it answers again" within 30 outside
+check "through the filters of their loopback links" each ls -d /sys/module/act_mirred
 
 echo "== both kinds of tunnel"
 has_tunnel() {
