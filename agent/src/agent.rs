@@ -160,6 +160,7 @@ impl Agent {
         );
         forever(owner, "agent: trial", probes::trial::run(host.clone(), found.clone()));
         let reconciler = Reconciler::new(&host, facts, found, corrected_rx.clone(), tasks.waiting(), converged);
+        forever(owner, "agent: yielded ports", host.yielded().clone().store());
         forever(owner, "agent: greetings", reconciler.greetings().run(host.clone()));
         let (served, served_rx) = watch::channel(BTreeSet::new());
         let names =

@@ -74,6 +74,7 @@ mod unnamed;
 mod uploads;
 mod usage;
 mod volumes;
+mod yielded;
 
 pub use agent::{Agent, AgentStatus, Membership};
 pub use api::containers::{Sessions, containers_service, local_containers_service};

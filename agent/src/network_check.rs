@@ -1,19 +1,42 @@
-//! Compares the kernel with the assignment of one network, when a user asks for it. The reconciler does it between two
-//! passes, so an operation that it is about to do does not count as a difference.
+//! Questions that only the reconciler can answer: how the kernel differs from the assignment of one network, and whether this host
+//! serves a port. The reconciler answers between two passes, so an operation that it is about to do does not count as a difference.
 
 use parking_lot::Mutex;
-use shoal_common::{Generation, NetworkId};
+use shoal_common::{Generation, NetworkId, ServiceId, port::Publish};
 use shoal_proto::pb;
-use tokio::sync::{mpsc, oneshot};
+use std::{sync::Arc, time::Duration};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep},
+};
 
+/// How long a question about ports waits for the assignment that has them, and for the resolver. It ends before the manager's wait.
+const PORTS_TIMEOUT: Duration = Duration::from_secs(2);
+const PORTS_POLL: Duration = Duration::from_millis(50);
 /// The most checks that queue for the reconciler. Further callers wait.
 const WAITING: usize = 16;
 
 #[derive(Debug)]
-pub(crate) struct Check {
-    pub(crate) network: NetworkId,
-    pub(crate) with_firewall: bool,
-    pub(crate) answer: oneshot::Sender<Result<Checked, String>>,
+pub(crate) enum Check {
+    Network { network: NetworkId, with_firewall: bool, answer: oneshot::Sender<Result<Checked, String>> },
+    Ports { questions: Arc<[PortQuestion]>, tries_again: bool, answer: oneshot::Sender<PortAnswers> },
+}
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PortQuestion {
+    pub(crate) service: ServiceId,
+    pub(crate) port: Publish,
+    pub(crate) is_of_proxy: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct PortAnswers {
+    /// `None` if the host cannot tell.
+    pub(crate) answers: Option<Vec<pb::PortAnswer>>,
+    /// Whether the assignment has all the ports.
+    pub(crate) is_assigned: bool,
+    /// Whether the resolver has yet to listen at one of them.
+    pub(crate) is_pending: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -48,10 +71,28 @@ impl Checks {
         self.check(network, true).await
     }
 
+    /// Tries these ports again if this host has yielded them, and says what becomes of them. Returns `None` if it cannot tell.
+    pub(crate) async fn try_ports(&self, questions: Arc<[PortQuestion]>) -> Option<Vec<pb::PortAnswer>> {
+        let (end, mut tries_again) = (Instant::now() + PORTS_TIMEOUT, true);
+        loop {
+            let questions = Arc::clone(&questions);
+            let said = self.send(|answer| Check::Ports { questions, tries_again, answer }).await?;
+            if (said.is_assigned && !said.is_pending) || Instant::now() >= end {
+                return said.answers;
+            }
+            tries_again &= !said.is_assigned;
+            sleep(PORTS_POLL).await;
+        }
+    }
+
     async fn check(&self, network: NetworkId, with_firewall: bool) -> Option<Result<Checked, String>> {
+        self.send(|answer| Check::Network { network, with_firewall, answer }).await
+    }
+
+    async fn send<T>(&self, check: impl FnOnce(oneshot::Sender<T>) -> Check) -> Option<T> {
         let to = self.0.lock().clone()?;
         let (answer, answered) = oneshot::channel();
-        to.send(Check { network, with_firewall, answer }).await.ok()?;
+        to.send(check(answer)).await.ok()?;
         answered.await.ok()
     }
 }

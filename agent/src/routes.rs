@@ -2,18 +2,14 @@
 
 mod launch;
 
-use shoal_common::{
-    Generation,
-    assignment::Assignment,
-    route::{HTTP_PORT, HTTPS_PORT},
-};
+use shoal_common::{Generation, assignment::Assignment};
 use shoal_proxy::Config;
 use shoal_rt::Backoff;
 use socket2::Socket;
 use std::{
     collections::BTreeMap,
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::SocketAddr,
     os::fd::{AsFd, OwnedFd},
     sync::Arc,
     time::Duration,
@@ -29,7 +25,13 @@ use crate::proxy::{
     files::RouteFiles,
     wire::{Peer, Reply, Request},
 };
-use crate::{Host, helper::Restarts, network::progress::Converged, resolver::listening_socket};
+use crate::{
+    Host,
+    helper::Restarts,
+    network::progress::Converged,
+    resolver::listening_socket,
+    yielded::{Holder, proxy_listeners},
+};
 
 const PING_EVERY: Duration = Duration::from_secs(1);
 /// How often the proxy is asked while the end of a task waits for its requests.
@@ -38,7 +40,7 @@ const DRAIN_POLL: Duration = Duration::from_millis(10);
 const KERNEL_TIMEOUT: Duration = Duration::from_millis(500);
 /// The first and the longest pause after a failure.
 const RETRY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-/// The pause between two attempts to get a port that another program has. Finding that program is costly.
+/// The pause between two attempts to get a port that another process of Shoal has. Finding that process is costly.
 const BIND_RETRY: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
 /// How many connections wait in the kernel, as while a process is replaced.
 const BACKLOG: i32 = 4096;
@@ -75,7 +77,7 @@ pub(crate) struct Supervisor {
     files: watch::Receiver<RouteFiles>,
     progress: watch::Sender<Progress>,
     sockets: BTreeMap<SocketAddr, Socket>,
-    /// Why a socket is missing, and when to try again.
+    /// Why a socket is missing that is not yielded, and when to try again.
     unbound: Option<(String, Instant)>,
     bind_pause: Backoff,
     current: Option<Current>,
@@ -113,6 +115,7 @@ impl Supervisor {
         // Visitors wait during each pause, so one answer of a proxy makes the next pause short again.
         let mut restarts = Restarts::new(RETRY, Duration::ZERO);
         let (mut source, mut wanted) = (Arc::<Assignment>::default(), None);
+        let mut yields = self.host.yielded().changes();
         self.adopt().await;
         loop {
             let assignment = assignments.borrow_and_update().clone();
@@ -141,6 +144,7 @@ impl Supervisor {
                 Ok(()) = assignments.changed() => {}
                 Ok(()) = self.certificates.changed() => {}
                 Ok(()) = self.files.changed() => {}
+                Ok(()) = yields.changed() => {}
                 () = ends => {}
                 () = shoal_rt::clock::tick(pause) => {}
             }
@@ -166,7 +170,7 @@ impl Supervisor {
     async fn pass(&mut self, config: &Arc<Config>, generation: Generation, restarts: &mut Restarts) -> Duration {
         self.bind().await;
         let before = self.progress.borrow().settled.unwrap_or_default();
-        let problem = self.unbound.as_ref().map(|(why, _)| why.clone());
+        let problem = self.yielded_port().or_else(|| self.unbound.as_ref().map(|(why, _)| why.clone()));
         let (progress, pause) = match self.serve(config).await {
             Ok(true) => (Progress { settled: Some(before), problem }, DRAIN_POLL),
             Ok(false) => (Progress { settled: Some(generation), problem }, PING_EVERY),
@@ -233,17 +237,27 @@ impl Supervisor {
         if self.unbound.is_some() {
             return;
         }
-        let ips: [IpAddr; 2] = [Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()];
-        for at in [HTTP_PORT, HTTPS_PORT].map(|port| ips.map(|ip| SocketAddr::new(ip, port))).concat() {
-            if self.sockets.contains_key(&at) {
+        for listener in proxy_listeners() {
+            let (at, claim) = (listener.at, (Holder::Proxy, listener));
+            if self.sockets.contains_key(&at) || self.host.yielded().now().contains_key(&claim) {
                 continue;
             }
-            let opened = tokio::task::spawn_blocking(move || listening_socket(at)).await;
-            match opened.unwrap_or_else(|panic| Err(panic.to_string())) {
+            let opened = tokio::task::spawn_blocking(move || listening_socket(listener)).await;
+            match opened.unwrap_or_else(|panic| Err((panic.to_string(), None))) {
                 Ok(socket) => self.sockets.extend(socket.filter(|it| it.listen(BACKLOG).is_ok()).map(|it| (at, it))),
-                Err(why) => drop(self.unbound.get_or_insert_with(|| (why, Instant::now() + self.bind_pause.delay()))),
+                Err((_, Some(owner))) => self.host.yielded().change(|yields| drop(yields.insert(claim, owner))),
+                Err((why, None)) => {
+                    self.unbound.get_or_insert_with(|| (why, Instant::now() + self.bind_pause.delay()));
+                }
             }
         }
+    }
+
+    /// Says which port this host has left to another program.
+    fn yielded_port(&self) -> Option<String> {
+        let yields = self.host.yielded().now();
+        let (listener, owner) = proxy_listeners().find_map(|it| Some((it, yields.get(&(Holder::Proxy, it))?)))?;
+        Some(format!("{listener} is in use by {owner}"))
     }
 }
 

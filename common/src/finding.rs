@@ -353,13 +353,13 @@ codes! {
         "let every manager reach the receiver, or set its URL again with 'shoal cluster update'; an empty URL removes it";
     PortTaken: Error,
         "Another program on a host uses a port that Shoal should publish there, or the host does not have the address \
-         of that port.",
-        "publish another port or address, or stop the program that uses it";
+         of that port. The host leaves the port to that program, even after it has ended.",
+        "publish another port or address; or stop the program, and then deploy the service or start the container again";
     ProxyDown: Error,
         "A host should serve the routes, and its proxy does not listen or does not answer; or no host meets the \
          constraints for proxies.",
-        "stop the program that the message names, or open TCP ports 80 and 443 in the host's firewall; 'shoal cluster \
-         update --proxy-constraint' chooses the hosts";
+        "stop the program that the message names and deploy a service with a route again, or open TCP ports 80 and 443 in \
+         the host's firewall; 'shoal cluster update --proxy-constraint' chooses the hosts";
     RouteUnanswered: Error,
         "A proxy reaches no task of a route, or the task's answer is not in the protocol of the route.",
         "check the port and the protocol of the route, and see 'shoal service logs NAME' and 'shoal doctor'";

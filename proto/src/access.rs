@@ -156,6 +156,7 @@ impl Call {
             Call::NodeProbesGetHostUsage => (Manager, Host),
             Call::NodeProbesCheckTask => (Manager, Host),
             Call::NodeProbesSampleAnswers => (Manager, Host),
+            Call::NodeProbesTryHostPorts => (Manager, Host),
 
             Call::DiagnosisTrace => (Local, Somewhere(View)),
             Call::DiagnosisListFindings => (Local, Somewhere(View)),
@@ -203,6 +204,7 @@ impl Call {
             Call::ControlWatchService => (Forwarder, Somewhere(View)),
             Call::ControlListTasks => (Forwarder, Somewhere(View)),
             Call::ControlRestartTask => (Local, Somewhere(Deploy)),
+            Call::ControlTryPorts => (Local, Somewhere(Deploy)),
             Call::ControlServiceLogs => (Forwarder, Somewhere(View)),
             Call::ControlCreateFile => (Local, Somewhere(Deploy)),
             Call::ControlUpdateFile => (Local, Somewhere(Deploy)),

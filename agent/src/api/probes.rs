@@ -1,12 +1,12 @@
-//! The `NodeProbes` service, which does this host's part of a trace or of an update's judgement, and tells its usage.
-//! Only managers may call it ([`shoal_proto::Who`]).
+//! The `NodeProbes` service, which does this host's part of a trace or of an update's judgement, and tells its usage
+//! and the state of its ports. Only managers may call it ([`shoal_proto::Who`]).
 
 use futures::{
     FutureExt as _, StreamExt as _,
     future::{BoxFuture, join_all, ready},
     stream::{self, BoxStream, FuturesUnordered},
 };
-use shoal_common::{ServiceId, WorkloadId, chain};
+use shoal_common::{Invalid, ServiceId, WorkloadId, chain};
 use shoal_dns::{OwnWay, RESOLVER_ADDRESS, Way, lookup};
 use shoal_kernel::NetNs;
 use shoal_proto::pb::{self, node_probes_server};
@@ -26,6 +26,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
     Host,
+    network_check::PortQuestion,
     probes::{capture::PacketCapture, health_report::upstream, namespace, release, send::Probe},
 };
 
@@ -158,6 +159,20 @@ impl node_probes_server::NodeProbes for Probes {
     ) -> Result<Response<pb::SampleAnswersReply>, Status> {
         let samples = release::samples(&self.host, ServiceId(request.get_ref().service)).await;
         Ok(Response::new(pb::SampleAnswersReply { samples: samples.unwrap_or_default() }))
+    }
+
+    async fn try_host_ports(
+        &self,
+        request: Request<pb::TryHostPortsRequest>,
+    ) -> Result<Response<pb::TryHostPortsReply>, Status> {
+        let question = |pb::PortQuestion { service, port, is_of_proxy }| {
+            Ok(PortQuestion { service: ServiceId(service), port: port.unwrap_or_default().try_into()?, is_of_proxy })
+        };
+        let questions = request.into_inner().questions.into_iter().map(question).collect::<Result<_, Invalid>>();
+        let questions = questions.map_err(|invalid| Status::invalid_argument(chain(&invalid)))?;
+        let answers = self.host.checks().try_ports(questions).await;
+        let answers = answers.ok_or_else(|| Status::unavailable("it cannot examine its ports"))?;
+        Ok(Response::new(pb::TryHostPortsReply { answers }))
     }
 
     async fn probe(&self, request: Request<pb::ProbeRequest>) -> Result<Response<pb::ProbeReply>, Status> {

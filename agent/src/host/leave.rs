@@ -51,6 +51,7 @@ impl Host {
         }
         failures.extend(self.clear_kernel().await);
         failures.extend(shoal_rt::durable::remove(&self.0.tunnel_key).err().map(|error| chain(&error)));
+        failures.extend(self.0.yielded.clear().err().map(|error| chain(&error)));
         if let Err(error) = self.delete_stored_assignment() {
             failures.push(error.to_string());
         }

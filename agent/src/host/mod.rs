@@ -46,6 +46,7 @@ use crate::{
     shutdown::{self, Shutdown},
     snapshot_contents::SnapshotContents,
     store::{self, AssignmentStore},
+    yielded::Yielded,
 };
 
 pub use standing::Standing;
@@ -139,6 +140,7 @@ struct Inner {
     store: AssignmentStore,
     waiting: AttachWaiters,
     checks: Checks,
+    yielded: Yielded,
     health_report: watch::Sender<HealthReport>,
     history: watch::Sender<crate::history::History>,
     repairs: AtomicU64,
@@ -226,6 +228,7 @@ impl Host {
             store,
             waiting: AttachWaiters::default(),
             checks: Checks::default(),
+            yielded: Yielded::open(&config.data_dir),
             health_report: watch::Sender::default(),
             history: watch::Sender::default(),
             repairs: AtomicU64::new(0),
@@ -457,6 +460,10 @@ impl Host {
 
     pub(crate) fn checks(&self) -> &Checks {
         &self.0.checks
+    }
+
+    pub(crate) fn yielded(&self) -> &Yielded {
+        &self.0.yielded
     }
 
     pub(crate) fn health_report(&self) -> &watch::Sender<HealthReport> {

@@ -6,6 +6,7 @@
 mod admission;
 mod check;
 mod conditions;
+mod port_answers;
 mod publish;
 mod rounds;
 
@@ -129,7 +130,7 @@ impl Reconciler {
         Self {
             kernel: host.kernel().clone(),
             runtime: host.runtime().clone(),
-            ports: Ports::new(host.resolver().clone()),
+            ports: Ports::new(host.resolver().clone(), host.yielded().clone()),
             checks: host.checks().open(),
             host: host.clone(),
             facts,
@@ -267,8 +268,9 @@ impl Reconciler {
         }
         let is_new = !Arc::ptr_eq(&assignment, &self.planned);
         let is_other = namespaces != self.namespaces || (is_new && !is_same_network(&self.planned, &assignment));
-        if is_other || self.first {
-            self.ports.want(self.worlds.listeners(&assignment, &self.facts, &namespaces.wanted));
+        if is_other || is_new {
+            let listeners = || self.worlds.listeners(&assignment, &self.facts, &namespaces.wanted);
+            self.ports.want(&assignment, (is_other || self.first).then(listeners));
         }
         // Once the kernel judges the clients, no new rule of the firewall is urgent.
         let is_urgent = match self.facts.admission {

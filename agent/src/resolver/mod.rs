@@ -25,7 +25,7 @@ use std::{
 };
 
 pub(crate) use client::{Client, Error, ListenAddress};
-pub(crate) use ports::{PortError, check as check_ports, listening_socket};
+pub(crate) use ports::{PortError, check as check_ports, listening_socket, obstacles};
 
 /// The subcommand of the resolver: `shoal resolve RUN_DIR RESOLV_CONF`.
 pub const VERB: &str = "resolve";

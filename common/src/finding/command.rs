@@ -75,7 +75,7 @@ const COMMANDS: &[(Code, &str)] = &[
     (Code::MemoryNearLimit, "shoal stats --no-stream NAME"),
     (Code::CpuThrottled, "shoal stats --no-stream NAME"),
     (Code::LogsUndelivered, "shoal logs --tail 50 NAME"),
-    (Code::PortTaken, "ssh HOST sudo ss -tulpn"),
+    (Code::PortTaken, "shoal service update NAME"),
     (Code::ProxyDown, "ssh HOST sudo ss -tlpn"),
     (Code::CertificateMissing, "shoal route ls"),
     (Code::RenewalFailing, "shoal route ls"),

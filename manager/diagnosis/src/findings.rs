@@ -349,6 +349,10 @@ impl Findings<'_> {
             if let Some(command) = task().filter(|task| task.id == id).and_then(|task| higher_limit(code, task)) {
                 self.amend(|it| it.command = command);
             }
+            if code == Code::PortTaken && condition.service == 0 {
+                let of_task = task().and_then(|task| code.command_for("", task.service_name.as_str()));
+                self.amend(|it| it.command = of_task.unwrap_or_else(|| format!("shoal restart {object}")));
+            }
             // Clients show the last lines of this task.
             let mut tasks = state.tasks_of_service(ServiceId(condition.service));
             if let Some(task) = tasks.find(|task| code == Code::RouteFailing && task.is_serving()) {

@@ -6,6 +6,7 @@
 //! - [`floating`], [`routes`], [`snapshots`], [`policy`] and [`names`] explain the state of floating addresses, routes,
 //!   snapshots of volumes, network policies and DNS names.
 //! - [`exposure`] warns of specs whose traffic passes by a guard.
+//! - [`ports`] adds up what the hosts say about the ports of a deploy.
 //! - [`notify`] decides which findings a webhook gets, and in which words.
 //!
 //! The inputs from hosts and the results are protobuf messages, because nothing stores them and no decision reads them. A
@@ -28,6 +29,7 @@ pub mod notify;
 pub mod overview;
 mod paths;
 pub mod policy;
+pub mod ports;
 mod project;
 pub mod routes;
 mod show;

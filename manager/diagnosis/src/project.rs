@@ -54,6 +54,8 @@ impl ProjectService<'_> {
         }
         if finding.is(Code::UpdatePaused) {
             finding.command = format!("shoal stack history {}", self.project);
+        } else if finding.is(Code::PortTaken) {
+            finding.command = "shoal up".to_owned();
         } else if departs_from_file(&finding.command) {
             finding.command.clear();
         }
@@ -85,6 +87,8 @@ impl ProjectService<'_> {
             None
         } else if finding.is(Code::NoSnapshots) {
             Some(format!("{edit}; write 0s if the data may be lost"))
+        } else if finding.is(Code::PortTaken) {
+            Some(format!("stop the program, or change the port in the Compose file of {project}; then run 'shoal up'"))
         } else if finding.is(Code::PolicyDrops) {
             Some(format!("if they should pass, {edit}; keep its other rules. Otherwise stop their client"))
         } else if departs_from_file(&finding.remedy) {

@@ -19,6 +19,7 @@ mod node;
 mod placement;
 mod plan;
 mod policy;
+mod ports;
 mod quota;
 mod reasons;
 mod registry;
@@ -164,6 +165,12 @@ impl control_server::Control for Control {
 
     async fn restart_task(&self, r: Request<pb::RestartTaskRequest>) -> Answer<pb::RestartTaskReply> {
         answer!(self, task::restart, for caller of r)
+    }
+
+    async fn try_ports(&self, r: Request<pb::TryPortsRequest>) -> Answer<pb::TryPortsReply> {
+        let manager = self.handle.manager_once_known().await?;
+        let caller = Caller::user(&manager, &r);
+        Ok(Response::new(ports::try_ports(&self.handle, &manager, caller, r.into_inner()).await?))
     }
 
     async fn service_logs(&self, r: Request<pb::ServiceLogsRequest>) -> Answer<logs::Lines> {

@@ -18,13 +18,21 @@ use crate::{
 
 impl Reconciler {
     pub(super) async fn answer(&mut self, asked: Check) {
-        let mut checked = self.check(asked.network).await;
-        if let (Ok(checked), true) = (&mut checked, asked.with_firewall) {
-            let mut conditions = self.conditions_now().await.unwrap_or_default().into_iter();
-            checked.firewall = conditions.find(|it| it.is(Code::FirewallBlocks)).map(|it| it.message().to_owned());
-        }
         // The caller may have gone.
-        let _ = asked.answer.send(checked);
+        match asked {
+            Check::Network { network, with_firewall, answer } => {
+                let mut checked = self.check(network).await;
+                if let (Ok(checked), true) = (&mut checked, with_firewall) {
+                    let mut conditions = self.conditions_now().await.unwrap_or_default().into_iter();
+                    checked.firewall =
+                        conditions.find(|it| it.is(Code::FirewallBlocks)).map(|it| it.message().to_owned());
+                }
+                let _ = answer.send(checked);
+            }
+            Check::Ports { questions, tries_again, answer } => {
+                let _ = answer.send(self.answer_ports(&questions, tries_again).await);
+            }
+        }
     }
 
     /// Lists how the kernel differs from the desired state of one network.

@@ -10,9 +10,9 @@ use shoal_common::port::PublishedPort;
 use shoal_plan::{Listener, nft::Protocol};
 use socket2::{Domain, Socket, Type};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener as StdTcpListener, UdpSocket as StdUdpSocket},
+    net::{IpAddr, SocketAddr, TcpListener as StdTcpListener, UdpSocket as StdUdpSocket},
     path::{Path, PathBuf},
 };
 use tokio::{
@@ -21,7 +21,8 @@ use tokio::{
     task::JoinHandle,
 };
 
-use crate::floating;
+use crate::{floating, yielded};
+use owner::PortOwner;
 
 /// Connections that the kernel holds until they are accepted.
 const BACKLOG: i32 = 128;
@@ -31,10 +32,20 @@ const SCTP: i32 = 132;
 /// Why the resolver does not listen at a port.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum PortError {
-    #[error("{0} is in use by {1}; stop it, or publish another port")]
+    #[error("{0} is in use by {1}; publish another port, or stop it and repeat the command")]
     Taken(Listener, String),
+    /// The daemon or the proxy has the port, and may be about to give it up.
+    #[error("{0} is in use by {1}; publish another port")]
+    Own(Listener, String),
     #[error("this host has no address {0}; use one that it has")]
     Elsewhere(IpAddr),
+}
+
+impl PortOwner {
+    fn error(&self, listener: Listener) -> PortError {
+        let error = if self.is_shoal { PortError::Own } else { PortError::Taken };
+        error(listener, self.to_string())
+    }
 }
 
 impl PortError {
@@ -117,9 +128,7 @@ impl Ports {
         }
         if !taken.is_empty() {
             let owners = tokio::task::spawn_blocking(move || owner::of(&taken)).await.unwrap_or_default();
-            closed.extend(
-                owners.into_iter().map(|(listener, owner)| (listener, PortError::Taken(listener, owner.to_string()))),
-            );
+            closed.extend(owners.into_iter().map(|(listener, owner)| (listener, owner.error(listener))));
         }
         closed
     }
@@ -134,23 +143,37 @@ fn half_of_the_open_files() -> usize {
 /// Fails if the resolver could not listen at one of these ports once the `ending` processes are gone. It binds none of
 /// them, because the resolver may need one at that moment. This call blocks.
 pub(crate) fn check(run_dir: &Path, ports: &[PublishedPort], ending: &[i32]) -> Result<(), PortError> {
-    let mut listeners = Vec::new();
-    for port in ports {
-        let ips = port.host_ip.map_or(vec![Ipv4Addr::UNSPECIFIED.into(), Ipv6Addr::UNSPECIFIED.into()], |ip| vec![ip]);
-        for ip in ips {
-            let any_port = Listener { transport: port.protocol, at: (ip, 0).into() };
-            let refusal = socket(any_port, floating::is_expected(run_dir, ip)).map_err(|e| Refusal::of(any_port, &e));
-            if matches!(refusal, Err(Refusal::Elsewhere)) {
-                return Err(PortError::Elsewhere(ip));
-            }
-            listeners.push(Listener { at: (ip, port.host_port).into(), ..any_port });
-        }
+    let listeners = Vec::from_iter(ports.iter().flat_map(yielded::listeners));
+    if let Some(ip) = lacking(run_dir, &listeners).first() {
+        return Err(PortError::Elsewhere(*ip));
     }
     let is_foreign = |pid| !ending.contains(&pid);
     match owner::of(&listeners).into_iter().find(|(_, owner)| owner.pid().is_some_and(is_foreign)) {
-        Some((listener, owner)) => Err(PortError::Taken(listener, owner.to_string())),
+        Some((listener, owner)) => Err(owner.error(listener)),
         None => Ok(()),
     }
+}
+
+/// Why the resolver could not listen at these ports now. It leaves out SCTP, whose owners cannot be found. This call blocks.
+pub(crate) fn obstacles(run_dir: &Path, listeners: &[Listener]) -> BTreeMap<Listener, PortError> {
+    let lacking = lacking(run_dir, listeners);
+    let (astray, mut here): (Vec<Listener>, Vec<_>) = listeners.iter().partition(|it| lacking.contains(&it.at.ip()));
+    here.retain(|it| it.transport != Protocol::Sctp);
+    // Only the kernel knows whether a socket at `::` has the port for IPv4 too.
+    let is_in_use = |it: Listener| socket(it, true).is_err_and(|error| error.kind() == io::ErrorKind::AddrInUse);
+    let taken = owner::of(&here).into_iter().filter(|(it, _)| is_in_use(*it)).map(|(it, owner)| (it, owner.error(it)));
+    astray.into_iter().map(|it| (it, PortError::Elsewhere(it.at.ip()))).chain(taken).collect()
+}
+
+/// The addresses of these listeners that the host neither has nor stands by for.
+fn lacking(run_dir: &Path, listeners: &[Listener]) -> BTreeSet<IpAddr> {
+    let mut ips = BTreeSet::from_iter(listeners.iter().map(|it| it.at.ip()));
+    ips.retain(|ip| {
+        let any_port = Listener { transport: Protocol::Tcp, at: (*ip, 0).into() };
+        let refusal = socket(any_port, floating::is_expected(run_dir, *ip)).map_err(|e| Refusal::of(any_port, &e));
+        matches!(refusal, Err(Refusal::Elsewhere))
+    });
+    ips
 }
 
 fn listen(listener: Listener, floats: bool, to: Vec<SocketAddr>) -> io::Result<Open> {
@@ -175,15 +198,15 @@ fn listen(listener: Listener, floats: bool, to: Vec<SocketAddr>) -> io::Result<O
     Ok(Open { to, listening, floats })
 }
 
-/// Listens at a TCP port for another process. `None` if the kernel lacks the address family. This call blocks.
-pub(crate) fn listening_socket(at: SocketAddr) -> Result<Option<Socket>, String> {
-    let listener = Listener { transport: Protocol::Tcp, at };
+/// Listens at a port for another process. `None` if the kernel lacks the address family. The error has a sentence, and the
+/// program that has the port, unless that is Shoal. This call blocks.
+pub(crate) fn listening_socket(listener: Listener) -> Result<Option<Socket>, (String, Option<String>)> {
     match socket(listener, false) {
         Ok(socket) => Ok(Some(socket)),
         Err(error) if error.raw_os_error() == Some(nix::libc::EAFNOSUPPORT) => Ok(None),
         Err(error) => Err(match owner::of(&[listener]).remove(&listener) {
-            Some(owner) => format!("{listener} is in use by {owner}"),
-            None => format!("cannot listen at {listener}: {error}"),
+            Some(owner) => (format!("{listener} is in use by {owner}"), (!owner.is_shoal).then(|| owner.to_string())),
+            None => (format!("cannot listen at {listener}: {error}"), None),
         }),
     }
 }

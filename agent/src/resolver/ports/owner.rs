@@ -9,20 +9,29 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     net::SocketAddr,
+    path::Path,
+    time::Duration,
 };
 
-#[derive(Debug, PartialEq, Eq)]
-pub(super) struct PortOwner(Option<(String, i32)>);
+/// How long a doubtful socket must stay to count as an owner.
+const CONFIRM_AFTER: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct PortOwner {
+    process: Option<(String, i32)>,
+    /// Whether it is Shoal's daemon or proxy.
+    pub(super) is_shoal: bool,
+}
 
 impl PortOwner {
     pub(super) fn pid(&self) -> Option<i32> {
-        self.0.as_ref().map(|(_, pid)| *pid)
+        self.process.as_ref().map(|(_, pid)| *pid)
     }
 }
 
 impl fmt::Display for PortOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match &self.0 {
+        match &self.process {
             Some((name, pid)) => write!(f, "{name} (pid {pid})"),
             None => f.write_str("another program"),
         }
@@ -32,35 +41,58 @@ impl fmt::Display for PortOwner {
 /// For each of these listeners, the other program that already listens there, if there is one. Reads every descriptor of
 /// every process once, so it must not run on a thread of an async runtime.
 pub(super) fn of(listeners: &[Listener]) -> BTreeMap<Listener, PortOwner> {
-    let found = Vec::from_iter(listeners.iter().map(|listener| (*listener, sockets_at(*listener))));
-    let wanted: BTreeSet<u64> = found.iter().flat_map(|(_, inodes)| inodes).flatten().copied().collect();
+    let mut found = sockets_at(listeners);
+    let wanted = BTreeSet::from_iter(found.iter().map(|(_, inode)| *inode));
     let processes = if wanted.is_empty() { BTreeMap::new() } else { processes_of(&wanted) };
-    let owner = |inode: Option<u64>| PortOwner(inode.and_then(|inode| processes.get(&inode).cloned()));
+    let verbs = BTreeSet::from_iter(processes.values().map(|(_, pid)| *pid));
+    let verbs = BTreeMap::from_iter(verbs.into_iter().filter_map(|pid| Some((pid, verb_of_shoal(pid)?))));
+    let verb = |inode: &u64| verbs.get(&processes.get(inode)?.1).map(String::as_str);
     // The resolver's listener for IPv6 looks as if it had the port for IPv4 too.
-    let foreign = |inodes: Vec<_>| inodes.into_iter().map(owner).find(|owner| !owner.pid().is_some_and(is_resolver));
-    found.into_iter().filter_map(|(listener, inodes)| Some((listener, foreign(inodes)?))).collect()
+    found.retain(|(_, inode)| verb(inode) != Some(crate::resolver::VERB));
+    // A socket without a process may be that of a resolver that is ending. A client's UDP socket need not have a peer.
+    if found.iter().any(|(listener, inode)| listener.transport == Protocol::Udp || !processes.contains_key(inode)) {
+        std::thread::sleep(CONFIRM_AFTER);
+        found = &found & &sockets_at(listeners);
+    }
+    let sctp = listeners.iter().filter(|it| it.transport == Protocol::Sctp);
+    let mut owners = BTreeMap::from_iter(sctp.map(|it| (*it, PortOwner::default())));
+    for (listener, inode) in found {
+        let is_shoal = matches!(verb(&inode), Some(crate::proxy::VERB | "daemon"));
+        // The proxy's listener for IPv6 must not hide another program's for IPv4.
+        if owners.get(&listener).is_none_or(|known| known.is_shoal) {
+            owners.insert(listener, PortOwner { process: processes.get(&inode).cloned(), is_shoal });
+        }
+    }
+    owners
 }
 
-fn is_resolver(pid: i32) -> bool {
-    let args = Process::new(pid).and_then(|process| process.cmdline()).unwrap_or_default();
-    args.get(1).is_some_and(|verb| verb == crate::resolver::VERB)
+/// The subcommand of a process, if it runs Shoal.
+fn verb_of_shoal(pid: i32) -> Option<String> {
+    let mut args = Process::new(pid).and_then(|process| process.cmdline()).ok()?.into_iter();
+    let is_shoal = Path::new(&args.next()?).file_name()?.to_str()?.starts_with("shoal");
+    args.next().filter(|_| is_shoal)
 }
 
-/// The inodes of the sockets that occupy the port. `None` stands for one that is unknown.
-fn sockets_at(listener: Listener) -> Vec<Option<u64>> {
-    let serving: Vec<(SocketAddr, u64)> = match listener.transport {
-        Protocol::Tcp => {
-            let all = tcp().into_iter().chain(tcp6()).flatten();
-            all.filter(|entry| entry.state == TcpState::Listen).map(|it| (it.local_address, it.inode)).collect()
-        }
-        Protocol::Udp => {
-            let all = udp().into_iter().chain(udp6()).flatten();
-            // A socket with a peer belongs to a client.
-            all.filter(|entry| entry.remote_address.port() == 0).map(|it| (it.local_address, it.inode)).collect()
-        }
-        Protocol::Sctp => return vec![None],
+/// The inodes of the TCP and UDP sockets that occupy each port.
+fn sockets_at(listeners: &[Listener]) -> BTreeSet<(Listener, u64)> {
+    let needs = |transport| listeners.iter().any(|it| it.transport == transport);
+    let mut serving = BTreeMap::<_, Vec<(SocketAddr, u64)>>::new();
+    let mut add =
+        |transport, at: SocketAddr, inode| serving.entry((transport, at.port())).or_default().push((at, inode));
+    if needs(Protocol::Tcp) {
+        let all = tcp().into_iter().chain(tcp6()).flatten();
+        all.filter(|it| it.state == TcpState::Listen).for_each(|it| add(Protocol::Tcp, it.local_address, it.inode));
+    }
+    if needs(Protocol::Udp) {
+        let all = udp().into_iter().chain(udp6()).flatten();
+        // A socket with a peer belongs to a client.
+        all.filter(|it| it.remote_address.port() == 0).for_each(|it| add(Protocol::Udp, it.local_address, it.inode));
+    }
+    let colliding = |ours: &Listener| {
+        let at_port = serving.get(&(ours.transport, ours.at.port())).into_iter().flatten();
+        Vec::from_iter(at_port.filter(|(at, _)| collide(*at, ours.at)).map(|(_, inode)| (*ours, *inode)))
     };
-    serving.into_iter().filter(|(at, _)| collide(*at, listener.at)).map(|(_, inode)| Some(inode)).collect()
+    listeners.iter().flat_map(colliding).collect()
 }
 
 /// Whether a socket at `theirs` prevents one at `ours`. `::` may accept IPv4 too.
@@ -73,7 +105,8 @@ fn collide(theirs: SocketAddr, ours: SocketAddr) -> bool {
 
 fn processes_of(inodes: &BTreeSet<u64>) -> BTreeMap<u64, (String, i32)> {
     let mut found = BTreeMap::new();
-    for process in all_processes().into_iter().flatten().flatten() {
+    // Each deploy of a route asks for the proxy's sockets. The daemon has them too, which spares it the other processes.
+    for process in Process::myself().into_iter().chain(all_processes().into_iter().flatten().flatten()) {
         let sockets = process.fd().into_iter().flatten().flatten().filter_map(|fd| match fd.target {
             FDTarget::Socket(inode) => Some(inode),
             _ => None,

@@ -37,6 +37,7 @@ const FIELDS: &[(&str, u32, &str)] = &[
     ("attachment", 100, ""),
     ("start", 100, "0"),
     ("service", 90, SERVICES),
+    ("TryPortsRequest.services", 100, SERVICES),
     ("network", 100, NETWORKS),
     ("image", 100, IMAGES),
     ("reference", 100, IMAGES),
