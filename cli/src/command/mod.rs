@@ -28,6 +28,7 @@ mod of_service;
 mod pod;
 mod policy;
 mod port_forward;
+mod ports;
 mod prune;
 mod registry;
 mod route;

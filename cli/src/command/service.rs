@@ -20,7 +20,7 @@ use shoal_flags::{
 use shoal_proto::pb;
 use std::{cell::Cell, collections::BTreeSet};
 
-use super::{each, inspect_each, logs, pinned, report_all, show, tasks};
+use super::{each, inspect_each, logs, pinned, ports::Ports, report_all, show, tasks};
 use crate::{
     connection::Connection,
     failure::Failure,
@@ -91,9 +91,11 @@ async fn create(daemon: &Connection, c: &Create) -> Result<(), Failure> {
     let r = client.control().create_service(request).await?.into_inner();
     out::warnings(&r.warnings);
     out::line(ServiceId(r.id).to_string())?;
+    let ports = Ports::try_again(client, vec![name.clone()]).await;
     let waited = wait_for(client, &name, r.id, r.version, &c.wait).await;
     note_paths(client, vec![name]).await;
-    waited
+    waited?;
+    ports.finish(client, &c.wait).await
 }
 
 /// Says what becomes of the paths that these services write to without having named a volume. If the managers do not
@@ -209,7 +211,9 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     let (name, r) = services::change_as::<Failure>(client, &u.service, &intent, alter).await?;
     out::warnings(&r.warnings);
     out::line(&u.service)?;
-    wait_for(client, &name, r.id, r.version, &u.wait).await
+    let ports = Ports::try_again(client, vec![name.clone()]).await;
+    wait_for(client, &name, r.id, r.version, &u.wait).await?;
+    ports.finish(client, &u.wait).await
 }
 
 async fn rebalance(client: &Client, r: &Rebalance) -> Result<(), Failure> {

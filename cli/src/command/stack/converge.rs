@@ -40,11 +40,7 @@ pub(super) async fn converge(
     reply: pb::StackReply,
     wait: &Wait,
 ) -> Result<Vec<pb::ServiceSpec>, Failure> {
-    let accepted = Accepted::announce(client, reply).await?;
-    let (_, failures) = accepted.wait(client, [wait; 2], Remedy::OfStack(stack), &|_, _| false).await;
-    report_all(failures.into_iter().map(|(_, it)| it.failure).collect())?;
-    let specs = accepted.services.iter().filter_map(|(_, service)| service.spec.as_ref()).filter(|_| !wait.detach);
-    Ok(Vec::from_iter(specs.cloned()))
+    Accepted::announce(client, reply).await?.converge(client, stack, wait).await
 }
 
 impl Accepted {
@@ -79,6 +75,23 @@ impl Accepted {
             dependencies,
             patient: BTreeSet::new(),
         })
+    }
+
+    pub(super) fn names(&self) -> Vec<String> {
+        self.services.iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Waits until all services run, and returns the specs of those that it has waited for.
+    pub(super) async fn converge(
+        &self,
+        client: &Client,
+        stack: &str,
+        wait: &Wait,
+    ) -> Result<Vec<pb::ServiceSpec>, Failure> {
+        let (_, failures) = self.wait(client, [wait; 2], Remedy::OfStack(stack), &|_, _| false).await;
+        report_all(failures.into_iter().map(|(_, it)| it.failure).collect())?;
+        let specs = self.services.iter().filter_map(|(_, service)| service.spec.as_ref()).filter(|_| !wait.detach);
+        Ok(Vec::from_iter(specs.cloned()))
     }
 
     /// Compose lets a service fail and restart until what it needs is ready. `present` are the services before the deploy.

@@ -15,11 +15,11 @@ use std::{
 };
 
 use super::{
-    converge::{converge, said},
+    converge::{Accepted, said},
     plan,
 };
 use crate::{
-    command::pinned,
+    command::{pinned, ports::Ports},
     failure::{Exit, Failure},
     out,
 };
@@ -127,5 +127,8 @@ pub(super) async fn send(client: &Client, request: pb::DeployStackRequest) -> Re
 
 pub(super) async fn carry_out(client: &Client, request: pb::DeployStackRequest, wait: &Wait) -> Result<(), Failure> {
     let stack = request.name.clone();
-    converge(client, &stack, send(client, request).await?, wait).await.map(drop)
+    let accepted = Accepted::announce(client, send(client, request).await?).await?;
+    let ports = Ports::try_again(client, accepted.names()).await;
+    accepted.converge(client, &stack, wait).await?;
+    ports.finish(client, wait).await
 }

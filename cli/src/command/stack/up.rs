@@ -44,7 +44,7 @@ use super::{
     deploy::{self, diff, of_dry_run},
 };
 use crate::{
-    command::{report_all, route, upload::send},
+    command::{ports::Ports, report_all, route, upload::send},
     connection::Connection,
     failure::{Exit, Failure},
     out,
@@ -59,7 +59,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     if a.dry_run {
         return dry_run(daemon, a).await.map_err(of_dry_run);
     }
-    let Prepared { client, hosts, mut request, builds, packed, present, choices, selection } =
+    let Prepared { client, mut request, builds, packed, present, choices, selection } =
         prepare(daemon, a, Purpose::Release).await?;
     let staying = &choices.staying;
     let timeout = a.wait.timeout.or(a.of_compose.wait_timeout.filter(|it| *it > 0).map(Duration::from_secs));
@@ -81,6 +81,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     selection.amend(&mut reply.changes);
     let mut accepted = Accepted::announce(&client, reply).await?;
     accepted.services.retain(|(name, _)| selection.deployed.contains(name));
+    let ports = Ports::try_again(&client, accepted.names()).await;
     ended::start_again(&client, &mut accepted, &present).await?;
     accepted.allow_for_dependencies(&present);
     let goes_back = |name: &str, why: &Unconverged| {
@@ -94,8 +95,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         .iter()
         .any(|(name, why)| why.is_of_service && accepted.changed.contains(name) && answered.had(&present, name));
     if failures.is_empty() {
-        deployed =
-            services::named(&client, &Vec::from_iter(accepted.services.iter().map(|(name, _)| name.clone()))).await?;
+        deployed = services::named(&client, &accepted.names()).await?;
     }
     if failures.is_empty() && !a.wait.detach {
         let specs = Vec::from_iter(accepted.services.iter().filter_map(|(_, it)| it.spec.as_ref()));
@@ -131,10 +131,11 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         }
     }
     if let Some((_, last)) = failures.last_mut() {
-        let names = Vec::from_iter(accepted.services.iter().map(|(name, _)| name.clone()));
+        let names = accepted.names();
         verify::down(&client, &names).await.iter().for_each(|line| last.failure.message += &format!("\n{line}"));
     }
     report_all(failures.into_iter().map(|(_, why)| why.failure).collect())?;
+    let ports = ports.confirm(&client, &a.wait, Some("shoal up")).await?;
     let is_as_before =
         deployed.iter().all(|now| present.iter().any(|was| (was.id, was.version) == (now.id, now.version)));
     let routes = route::of_services(&client, &deployed, !a.wait.detach).await?;
@@ -143,7 +144,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         "stack {stack} is {how}{}",
         if is_as_before { ", and no service is new or different" } else { "" }
     ))?;
-    hosts.published(&deployed).iter().try_for_each(out::line)?;
+    ports.lines().iter().try_for_each(out::line)?;
     route::print_urls(&routes)?;
     Ok(ExitCode::SUCCESS)
 }

@@ -13,9 +13,6 @@ use std::collections::BTreeSet;
 
 use crate::{failure::Failure, out};
 
-/// How many addresses are shown for a published port.
-const SHOWN_HOSTS: usize = 3;
-
 #[derive(Debug)]
 pub(in crate::command::stack) struct Hosts(Vec<(pb::Node, pb::NodeDescription)>);
 
@@ -90,37 +87,6 @@ impl Hosts {
             is_v6(&host.vtep) && plugged.peek().is_some() && plugged.all(is_v6)
         };
         hosts.find(has_only_v6).map(|host| host.hostname.as_str())
-    }
-
-    /// One line for each service that publishes ports.
-    pub(super) fn published(&self, services: &[pb::Service]) -> Vec<String> {
-        let ready = self.0.iter().filter(|(node, _)| node.liveness() == pb::Liveness::Ready);
-        let mut hosts: Vec<&str> = ready.map(|(_, host)| host.vtep.as_str()).collect();
-        if hosts.len() > SHOWN_HOSTS {
-            hosts.splice(SHOWN_HOSTS.., ["and the other hosts"]);
-        }
-        let mut lines = Vec::new();
-        for (name, ports) in services.iter().filter_map(|it| Some((&it.spec.as_ref()?.name, &it.ports))) {
-            let place = |port: &pb::Publish| match (port.mode.as_str(), port.host_ip.as_str()) {
-                ("host", _) => "the hosts of its tasks".to_owned(),
-                (_, "") => hosts.join(", "),
-                (_, "0.0.0.0") if !hosts.iter().any(|it| it.contains(':')) => hosts.join(", "),
-                (_, "0.0.0.0") => "the IPv4 addresses of all hosts".to_owned(),
-                (_, "::") => "the IPv6 addresses of all hosts".to_owned(),
-                (_, address) => address.to_owned(),
-            };
-            for together in ports.chunk_by(|a, b| place(a) == place(b)) {
-                let (first, last) = (&together[0], &together[together.len() - 1]);
-                let shown = |port: &pb::Publish| format!("{}/{}", port.published, port.protocol);
-                let ports = match together.len() {
-                    1 => format!("port {}", shown(first)),
-                    2..=4 => format!("ports {}", together.iter().map(shown).collect::<Vec<_>>().join(", ")),
-                    count => format!("{count} ports from {} to {}", shown(first), shown(last)),
-                };
-                lines.push(format!("  {name}: {ports} at {}", place(first)));
-            }
-        }
-        lines
     }
 }
 

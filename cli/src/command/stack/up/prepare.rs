@@ -51,7 +51,6 @@ pub(super) enum Purpose {
 /// All that is known before anything is built.
 pub(super) struct Prepared {
     pub(super) client: Client,
-    pub(super) hosts: Hosts,
     pub(super) request: pb::DeployStackRequest,
     pub(super) builds: Vec<Build>,
     pub(super) packed: Vec<Packed>,
@@ -221,5 +220,5 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     let staying = staying.map(|(name, _)| name.clone()).collect();
     let built = stack.project.services.iter().filter(|(_, it)| it.build.is_some()).map(|(name, _)| name.clone());
     let choices = Choices { staying, built: built.collect(), renewed: request.renewed.clone() };
-    Ok(Prepared { client, hosts, request, builds, packed, present, choices, selection })
+    Ok(Prepared { client, request, builds, packed, present, choices, selection })
 }
