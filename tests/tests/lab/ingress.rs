@@ -4,6 +4,7 @@ mod clients;
 mod firewalls;
 mod reloads;
 mod routing;
+mod taken;
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
