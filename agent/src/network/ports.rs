@@ -144,7 +144,7 @@ impl Ports {
     }
 
     pub(crate) fn listeners(&self) -> &Listeners {
-        &self.listeners
+        &self.wanted.listeners
     }
 
     fn publisher(&self, listener: &Listener) -> Option<Publisher> {

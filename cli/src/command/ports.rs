@@ -10,7 +10,7 @@ use crate::{
     out,
 };
 
-/// How many groups of taken ports are listed.
+/// How many groups of taken or closed ports are listed.
 const SHOWN_CONFLICTS: usize = 10;
 
 /// What the hosts have said about the ports of some services.
@@ -43,6 +43,7 @@ impl Ports {
         services.dedup();
         let now = if wait.detach { self } else { Self::try_again(client, services).await };
         now.conflicts(|it| !is_lost(it)).iter().for_each(|line| out::note(format!("warning: {line}")));
+        now.closures().filter(|_| !wait.quiet).for_each(out::note);
         let Some(first) = now.0.iter().find(|it| is_lost(it)) else { return Ok(now) };
         let other = if first.is_of_proxy { "remove the routes" } else { "publish another port" };
         let again = again.map_or_else(|| format!("shoal service update {}", first.service), str::to_owned);
@@ -67,6 +68,16 @@ impl Ports {
         Ok(())
     }
 
+    /// The user's own firewall is at work there, so this is no warning.
+    fn closures(&self) -> impl Iterator<Item = String> {
+        let all = self.0.iter().flat_map(|report| report.closed.iter().map(move |closure| (report, closure)));
+        all.take(SHOWN_CONFLICTS).map(|(report, pb::PortClosure { opening, hosts, count })| {
+            let more = if *count as usize > hosts.len() { " and other hosts" } else { "" };
+            let (hosts, ports) = (hosts.join(", "), subject(report));
+            format!("the firewall of {hosts}{more} closes {ports} to unknown clients; to admit everybody, run there: {opening}")
+        })
+    }
+
     fn conflicts(&self, is_wanted: fn(&pb::PortReport) -> bool) -> Vec<String> {
         let all = Vec::from_iter(self.0.iter().filter(|it| it.taken_count > 0 && is_wanted(it)));
         let more = all.len().checked_sub(SHOWN_CONFLICTS).filter(|more| *more > 0);
@@ -85,9 +96,13 @@ fn conflict(report: &pb::PortReport) -> String {
     if report.taken_count as usize > owners.len() {
         owners.push("and on other hosts".to_owned());
     }
-    let of = if report.is_of_proxy { "the routes of service" } else { "service" };
     let verb = if report.ports.len() == 1 { "is" } else { "are" };
-    format!("{} of {of} {} {verb} in use {}", named(&Vec::from_iter(&report.ports)), report.service, owners.join(", "))
+    format!("{} {verb} in use {}", subject(report), owners.join(", "))
+}
+
+fn subject(report: &pb::PortReport) -> String {
+    let of = if report.is_of_proxy { "the routes of service" } else { "service" };
+    format!("{} of {of} {}", named(&Vec::from_iter(&report.ports)), report.service)
 }
 
 fn named(ports: &[&pb::Publish]) -> String {

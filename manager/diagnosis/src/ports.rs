@@ -93,6 +93,13 @@ impl Answers {
             || answers().filter_map(|(host, answer)| Some((host, answer.filter(|it| !it.taken_by.is_empty())?)));
         let owners =
             taken().map(|(host, it)| pb::PortOwner { host: host.hostname.clone(), program: it.taken_by.clone() });
+        let mut closed: BTreeMap<&str, pb::PortClosure> = BTreeMap::new();
+        for (host, answer) in serving().filter_map(|(host, it)| Some((host, it.filter(|it| !it.opening.is_empty())?))) {
+            let new = || pb::PortClosure { opening: answer.opening.clone(), ..Default::default() };
+            let closure = closed.entry(&answer.opening).or_insert_with(new);
+            closure.hosts.extend((closure.hosts.len() < NAMED_HOSTS).then(|| host.hostname.clone()));
+            closure.count += 1;
+        }
         pb::PortReport {
             service: state
                 .services
@@ -105,6 +112,7 @@ impl Answers {
             serving_count: count(serving().count()),
             taken: owners.take(NAMED_HOSTS).collect(),
             taken_count: count(taken().count()),
+            closed: closed.into_values().take(NAMED_HOSTS).collect(),
         }
     }
 }

@@ -79,7 +79,7 @@ impl ClosedPorts {
             Opener::Ufw { has_rule: false } => format!("ufw allow {with_colon}/{transport}"),
             Opener::Ufw { has_rule: true } => {
                 format!(
-                    "ufw allow {with_colon}/{transport} # first delete the rule that denies it: ufw status numbered"
+                    "ufw allow {with_colon}/{transport} (first delete the rule that denies it: see ufw status numbered)"
                 )
             }
             Opener::Firewalld => {

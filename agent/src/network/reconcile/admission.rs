@@ -2,6 +2,7 @@
 
 use shoal_common::{condition::Condition, finding::Code};
 use shoal_plan::{
+    Listener,
     admission::Admission,
     firewall::{ClosedPorts, Hook, Ruleset, closed_ports},
 };
@@ -23,7 +24,7 @@ impl Reconciler {
         } else if self.can_readmit().await {
             Admission::ByInputRules
         } else {
-            let Ok(closed) = self.closed_by(&tables).await else { return false };
+            let Ok(closed) = self.closed_by(&tables, self.ports.listeners().keys()).await else { return false };
             let each = |it: ClosedPorts| {
                 let ClosedPorts { transport, ports, closure, .. } = it;
                 closure.certain.into_iter().flat_map(move |ip| ports.clone().map(move |port| (ip, transport, port)))
@@ -44,12 +45,24 @@ impl Reconciler {
         self.has_readmitted
     }
 
-    /// The published ports that these tables close on the link of the default route.
-    pub(super) async fn closed_by(&self, tables: &[Ruleset]) -> Result<Vec<ClosedPorts>, shoal_kernel::Error> {
+    /// Those of these ports that the tables certainly close on the link of the default route.
+    async fn closed_by(
+        &self,
+        tables: &[Ruleset],
+        ports: impl Iterator<Item = &Listener>,
+    ) -> Result<Vec<ClosedPorts>, shoal_kernel::Error> {
         let host = self.kernel.host_facts(self.facts.vtep).await?;
         let mut inlets = self.kernel.inlets().await?;
         inlets.retain(|link, _| link == host.way_out.as_ref().unwrap_or(&host.link));
-        Ok(closed_ports(tables, self.ports.listeners().keys().filter_map(|it| it.port_for_others()), &inlets))
+        let mut closed = closed_ports(tables, ports.filter_map(Listener::port_for_others), &inlets);
+        closed.retain(|it| !it.closure.certain.is_empty());
+        Ok(closed)
+    }
+
+    /// Those of these ports that the input rules close now. There are none if the rules cannot be read.
+    pub(super) async fn closed_now(&self, ports: &[Listener]) -> Vec<ClosedPorts> {
+        let tables = self.kernel.foreign_rules().await.unwrap_or_default();
+        if tables.is_empty() { Vec::new() } else { self.closed_by(&tables, ports.iter()).await.unwrap_or_default() }
     }
 
     pub(super) fn missing_modules(&self) -> Option<Condition> {

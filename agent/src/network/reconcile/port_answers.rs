@@ -6,7 +6,7 @@ use shoal_common::{
     port::{PublishMode, PublishedPort},
     task::DesiredState,
 };
-use shoal_plan::Listener;
+use shoal_plan::{Listener, firewall::ClosedPorts};
 use shoal_proto::pb;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::spawn_blocking;
@@ -48,8 +48,11 @@ impl Reconciler {
         if is_pending {
             self.ports.ask_again();
         }
+        let asked = Vec::from_iter(claims.iter().flatten().flatten().map(|(_, listener)| *listener));
+        let closed = if is_pending { Vec::new() } else { self.closed_now(&asked).await };
         let answers = (0..).zip(&claims).map(|(question, claims)| pb::PortAnswer {
             question,
+            opening: opening(claims.as_deref().unwrap_or_default(), &closed),
             ..answer(claims.as_deref().unwrap_or_default(), &yields, &obstacles)
         });
         let says_something =
@@ -111,10 +114,21 @@ fn answer(claims: &[Claim], yields: &Yields, obstacles: &Obstacles) -> pb::PortA
         Some(PortError::Own(..) | PortError::Taken(..) | PortError::Elsewhere(_)) | None => yields.get(claim),
     };
     pb::PortAnswer {
-        question: 0,
         is_absent: claims.iter().all(|claim| obstacles.get(&claim.1).is_some_and(PortError::is_elsewhere)),
         taken_by: claims.iter().find_map(owner).cloned().unwrap_or_default(),
+        ..Default::default()
     }
+}
+
+/// The commands that open the host's firewall for one port. Empty if it is open, or only for the host itself.
+fn opening(claims: &[Claim], closed: &[ClosedPorts]) -> String {
+    let ports = Vec::from_iter(claims.iter().filter_map(|(_, listener)| listener.port_for_others()));
+    let closes = |it: &&ClosedPorts| {
+        ports.iter().any(|(ip, transport, _, port)| {
+            it.closure.certain.contains(ip) && it.transport == *transport && it.ports.contains(port)
+        })
+    };
+    Vec::from_iter(closed.iter().filter(closes).map(ClosedPorts::opening)).join(" && ")
 }
 
 #[cfg(test)]

@@ -137,6 +137,12 @@ fn ufw(lab: &Lab) -> anyhow::Result<()> {
         WAYS / 2,
     )?;
     foretold(lab, "port 8080/tcp will close on eth0; to keep it open: ufw allow 8080/tcp")?;
+    let said = lab.shoal("m1", ["service", "update", "web"])?;
+    let closes = "of m1, w1 closes port 8080/tcp of service web to unknown clients; to admit everybody, run there: ufw allow 8080/tcp\n";
+    ensure!(
+        said.status.success() && said.stderr.contains(closes) && said.stderr.matches("firewall").count() == 1,
+        "{said}"
+    );
     // The host's own containers are no other machines.
     sh(lab, "m1", "shoal run --rm page nc 172.31.0.11 8080 | grep .")?;
     after(lab, "ufw allow from 172.31.0.202 to any port 8080:8081 proto tcp", WAYS / 2 + 2)?;
