@@ -10,7 +10,7 @@ use shoal_common::{
 use shoal_state::{Command, State};
 
 /// Why a command is refused, with the lines to write. `after` is the state that it would lead to. What runs is held against a
-/// command only if that deploys it, or adds a route to its stack.
+/// command only if that deploys it, or adds a route or a guard to its stack.
 pub fn refusal(before: &State, after: &State, command: &Command) -> Option<String> {
     let (named, is_deploy): (Vec<&Name>, _) = match command {
         Command::CreateService { spec } | Command::UpdateService { spec, rollback: false, .. } => {
@@ -32,7 +32,9 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
     });
     let old_routes = Vec::from_iter(old.iter().flat_map(|spec| &spec.routes));
     let new_routes = Vec::from_iter(new.iter().flat_map(|spec| &spec.routes));
-    let is_added = |route: &Route| old_routes.iter().all(|old| old.address() != route.address());
+    let is_public = |state: &State, route: &Route| state.guard_at(route).is_none_or(|guard| admits_everybody(&guard));
+    let is_new = |route: &Route| !old_routes.iter().any(|old| old.has_address_of(route));
+    let is_added = |route: &Route| is_new(route) || (is_public(before, route) && !is_public(&after, route));
     let adds_route = new_routes.iter().any(|route| is_added(route));
     let all_routes = Vec::from_iter(after.routes().map(|(_, route)| route));
 
@@ -44,10 +46,21 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
         lines.extend(of_ports(spec, &Vec::from_iter(unbound.filter(|port| is_deployed || adds_route || !had(port)))));
         for route in &spec.routes {
             let Some(above) = guarded_above(&after, &all_routes, route) else { continue };
-            let was_open = !is_added(route) && before.guard_at(route).is_some_and(|guard| guard.is_open());
+            let was_open = !is_new(route) && before.guard_at(route).is_some_and(|guard| guard.is_open());
             if !was_open || (new_routes.contains(&above) && (is_deployed || is_added(above))) {
                 lines.push(of_route(route, above));
             }
+        }
+    }
+    // Services without a stack answer for each other's routes, but not for each other's ports.
+    let is_loose = |spec: &ServiceSpec| !spec.labels.contains_key(label::STACK);
+    if adds_route && is_loose(first) {
+        let others = after.services.values().map(|it| &it.spec).filter(|it| is_loose(it) && it.name != first.name);
+        let is_near = |route: &&Route| first.routes.iter().any(|own| own.host == route.host || own.host.is_wildcard());
+        for route in others.flat_map(|spec| &spec.routes).filter(is_near) {
+            let above = guarded_above(&after, &all_routes, route);
+            let is_own = |above: &&Route| first.routes.iter().any(|own| own.has_address_of(above)) && is_added(above);
+            lines.extend(above.filter(is_own).map(|above| of_route(route, above)));
         }
     }
     lines.dedup();
@@ -141,8 +154,13 @@ mod tests {
             create(&mut before, service(name, what));
         }
         let (mut after, spec) = (before.clone(), service(name, what));
-        create(&mut after, spec.clone());
-        refusal(&before, &after, &Command::CreateService { spec: Box::new(spec) }).unwrap_or_default()
+        let spec = Box::new(spec);
+        let command = match before.services.named(name) {
+            Some(old) => Command::UpdateService { service: old.id, version: old.version, spec, rollback: false },
+            None => Command::CreateService { spec },
+        };
+        apply(&mut after, command.clone());
+        refusal(&before, &after, &command).unwrap_or_default()
     }
 
     #[test]
@@ -151,6 +169,7 @@ mod tests {
         let guarded = "host=a.example,port=80,allow=192.0.2.0/24";
         let wildcard = "host=*.a.example,port=80,cert=tls,allow=192.0.2.0/24";
         let everybody = "host=a.example,path=/api,port=80,allow=0.0.0.0/0,allow=::/0";
+        let public = "host=a.example,port=80,allow=0.0.0.0/0,allow=::/0";
         let (port, route) = ("127.0.0.1:6379:6379", "allow=0.0.0.0/0,allow=::/0");
         for (present, change, expected) in [
             (&[][..], ("web", "a.example:80 any"), port),
@@ -165,6 +184,18 @@ mod tests {
             (&[("shop_web", guarded)], ("bank_api", api), route),
             (&[("shop_api", api)], ("shop_web", guarded), route),
             (&[("bank_api", api)], ("shop_web", guarded), ""),
+            (&[("shop_web", open), ("shop_api", api)], ("shop_web", guarded), route),
+            (&[("shop_web", public), ("shop_api", api)], ("shop_web", guarded), route),
+            (&[("shop_web", open), ("shop_db", "any")], ("shop_web", guarded), port),
+            (&[("shop_web", open), ("bank_api", api)], ("shop_web", guarded), ""),
+            (&[("shop_web", guarded), ("shop_api", api)], ("shop_web", guarded), ""),
+            (&[("web", "a.example:80 a.example/api:80")], ("web", &format!("{guarded} {api}")), route),
+            (&[("api", api)], ("web", guarded), route),
+            (&[("web", open), ("api", api)], ("web", guarded), route),
+            (&[("api", "x.a.example/api:80")], ("web", wildcard), route),
+            (&[("web", guarded), ("api", api)], ("web", guarded), ""),
+            (&[("api", everybody)], ("web", guarded), ""),
+            (&[("db", "any")], ("web", guarded), ""),
             (&[("shop_web", guarded)], ("shop_api", everybody), ""),
             (&[("shop_web", wildcard)], ("shop_api", "x.a.example/api:80 x.a.example/v2:80"), route),
             (&[("shop_web", wildcard)], ("shop_api", "x.a.example:80"), ""),
