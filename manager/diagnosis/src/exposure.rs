@@ -9,6 +9,9 @@ use shoal_common::{
 };
 use shoal_state::{Command, State};
 
+/// How many ports the command in a refusal names. A range may have thousands.
+const PORTS_NAMED: usize = 8;
+
 /// Why a command is refused, with the lines to write. `after` is the state that it would lead to. What runs is held against a
 /// command only if that deploys it, or adds a route or a guard to its stack.
 pub fn refusal(before: &State, after: &State, command: &Command) -> Option<String> {
@@ -43,7 +46,8 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
         let is_deployed = is_deploy && named.contains(&&spec.name);
         let had = |port: &Publish| old.iter().any(|old| old.name == spec.name && old.publish.contains(port));
         let unbound = spec.publish.iter().filter(|port| port.host_ip.is_none());
-        lines.extend(of_ports(spec, &Vec::from_iter(unbound.filter(|port| is_deployed || adds_route || !had(port)))));
+        let unbound = Vec::from_iter(unbound.filter(|port| is_deployed || adds_route || !had(port)));
+        lines.extend(of_ports(spec, &unbound, old.iter().any(|old| old.name == spec.name)));
         for route in &spec.routes {
             let Some(above) = guarded_above(&after, &all_routes, route) else { continue };
             let was_open = !is_new(route) && before.guard_at(route).is_some_and(|guard| guard.is_open());
@@ -91,7 +95,7 @@ fn admits_everybody(guard: &Guard) -> bool {
         && (guard.allowed.is_empty() || guard.allowed.iter().filter(|net| net.prefix_len() == 0).count() == 2)
 }
 
-fn of_ports(spec: &ServiceSpec, ports: &[&Publish]) -> Option<String> {
+fn of_ports(spec: &ServiceSpec, ports: &[&Publish], exists: bool) -> Option<String> {
     let Publish { published, target, protocol, mode, host_ip: _ } = **ports.first()?;
     let published = published.map(|port| port.to_string()).unwrap_or_default();
     let protocol = if protocol == Protocol::Tcp { String::new() } else { format!("/{protocol}") };
@@ -104,11 +108,34 @@ fn of_ports(spec: &ServiceSpec, ports: &[&Publish]) -> Option<String> {
         1 => format!("its port {target}"),
         count => format!("{count} ports"),
     };
+    let first = if exists { "" } else { "create the service without ports, then " };
+    let rest = if ports.len() > PORTS_NAMED { ", and likewise for its other ports" } else { "" };
+    let [for_hosts, for_all] = [&["127.0.0.1"][..], &["0.0.0.0", "[::]"]].map(|ips| {
+        let flags = ports.iter().take(PORTS_NAMED).flat_map(|port| ips.iter().map(|ip| publish_add(port, ip)));
+        format!("shoal service update {} {}", Vec::from_iter(flags).join(" "), spec.name)
+    });
     Some(format!(
         "service {} publishes {which} without an address, beside a route: remove what is not needed, and give each other port an \
-         address, as in {own} for the hosts alone, or {v4} and {v6} for everybody (only shoal sends it, docker does not)",
+         address, as in {own} for the hosts alone, or {v4} and {v6} for everybody. Docker's client sends no address, but keeps \
+         one that is set: {first}run '{for_hosts}' or '{for_all}'{rest}",
         spec.name
     ))
+}
+
+/// The flag that adds this port at an address, or gives it that address. It is quoted for a shell.
+fn publish_add(port: &Publish, ip: &str) -> String {
+    let Publish { published, target, protocol, mode, host_ip: _ } = *port;
+    let value = match mode {
+        PublishMode::Ingress => {
+            let protocol = if protocol == Protocol::Tcp { String::new() } else { format!("/{protocol}") };
+            format!("{ip}:{}:{target}{protocol}", published.map(|port| port.to_string()).unwrap_or_default())
+        }
+        PublishMode::Host => {
+            let (published, ip) = (published.unwrap_or(0), ip.trim_matches(['[', ']']));
+            format!("published={published},target={target},protocol={protocol},mode=host,host_ip={ip}")
+        }
+    };
+    if value.contains('[') { format!("--publish-add \"{value}\"") } else { format!("--publish-add {value}") }
 }
 
 fn of_route(route: &Route, above: &Route) -> String {
@@ -209,5 +236,20 @@ mod tests {
                 "{present:?} {change:?}: {said}"
             );
         }
+    }
+
+    #[test]
+    fn the_refusal_of_a_port_names_a_command_for_clients_that_send_no_address() {
+        let own = "run 'shoal service update --publish-add 127.0.0.1:6379:6379 web'";
+        let all = r#"'shoal service update --publish-add 0.0.0.0:6379:6379 --publish-add "[::]:6379:6379" web'"#;
+        let updated = said(&[("web", "a.example:80")], ("web", "a.example:80 any"));
+        assert!(updated.ends_with(&format!("is set: {own} or {all}")), "{updated}");
+        let created = said(&[], ("web", "a.example:80 any"));
+        assert!(created.contains(&format!("create the service without ports, then {own}")), "{created}");
+        let (protocol, mode) = (Protocol::Udp, PublishMode::Host);
+        assert_eq!(
+            publish_add(&Publish { published: Some(53), target: 5353, protocol, mode, host_ip: None }, "[::]"),
+            "--publish-add published=53,target=5353,protocol=udp,mode=host,host_ip=::"
+        );
     }
 }
