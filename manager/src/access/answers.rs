@@ -20,6 +20,7 @@ pub(super) fn concerns(call: Call) -> bool {
             | Call::NodeDiskListImages
             | Call::NodeContainersListVolumes
             | Call::NodeContainersDescribeContainers
+            | Call::NodeContainersStats
             | Call::NodeContainersInspectImage
             | Call::HostControlListContainers
             | Call::HostControlAwaitContainer
@@ -38,16 +39,17 @@ pub(super) async fn narrow(call: Call, answer: &mut Body, state: &State, princip
         }
         Call::NodeContainersListVolumes => edit(answer, |reply| volumes(reply, state, principal)).await,
         Call::NodeContainersDescribeContainers => {
-            let narrow = |described: &mut pb::Description| {
-                let sight = of_workload(described.container);
-                described.settings.iter_mut().for_each(|settings| sight.narrow_variables(&mut settings.env));
-                described.image.iter_mut().for_each(|image| sight.narrow_variables(&mut image.env));
-            };
+            let narrow =
+                |described: &mut pb::Description| of_workload(described.container).narrow_description(described);
             edit(answer, |reply: &mut pb::DescribeContainersReply| reply.containers.iter_mut().for_each(narrow)).await
+        }
+        Call::NodeContainersStats => {
+            let narrow = |stats: &mut pb::ContainerStats| of_workload(stats.container).narrow_processes(stats);
+            edit(answer, |reply: &mut pb::StatsReply| reply.containers.iter_mut().for_each(narrow)).await
         }
         Call::NodeContainersInspectImage => {
             let narrow = |reply: &mut pb::InspectImageReply| {
-                Sight::of(principal, || may_run(rights, reply)).narrow_variables(&mut reply.env);
+                Sight::of(principal, || may_run(rights, reply)).narrow_image(reply);
             };
             edit(answer, narrow).await
         }
