@@ -118,14 +118,23 @@ impl CallerState {
         texts.into_iter().filter(|text| !text.is_empty()).for_each(|text| self.hidden().redact(text));
     }
 
-    /// Like [`Self::redact`], for texts that may quote the health check of any service or container that the caller sees.
-    pub(crate) fn redact_quotes<'t>(&self, texts: impl IntoIterator<Item = &'t mut String>) {
-        let seen =
-            || self.services.values().map(Object::from).chain(self.containers.values().map(|it| it.as_ref().into()));
-        let sight = Sight::of(self.principal, || seen().all(|object| self.rights().has(Right::Deploy, object)));
-        for text in texts {
-            sight.narrow_message(text);
-            self.redact([text]);
+    /// Like [`Self::redact`], for a text that may quote the output of a command of the object with this name.
+    pub(crate) fn redact_quote(&self, name: &str, text: &mut String) {
+        self.narrow_quote(name, text);
+        self.redact([text]);
+    }
+
+    /// Cuts such a quote off, unless the caller may deploy the service, slot or container with this name.
+    pub(crate) fn narrow_quote(&self, name: &str, text: &mut String) {
+        let may_deploy = || {
+            let service = self.whole.object_of_service(name.split('.').next().unwrap_or(name));
+            // A service and a container of different stacks may have one name.
+            let is_container = self.containers.values().any(|it| it.spec.name.as_str() == name);
+            let mut objects = [service].into_iter().chain(is_container.then_some(Object::Named(name)));
+            objects.all(|object| self.rights().has(Right::Deploy, object))
+        };
+        if !text.is_empty() {
+            Sight::of(self.principal, may_deploy).narrow_message(text);
         }
     }
 

@@ -205,6 +205,9 @@ impl snapshots_server::Snapshots for Snapshots {
         found
             .restarted
             .retain(|slot| slot.parse().is_ok_and(|it: SlotName| state.find_service(it.service.as_str()).is_some()));
+        for text in found.warnings.iter_mut().chain([&mut found.error]) {
+            slots.iter().for_each(|slot| state.narrow_quote(slot.service.as_str(), text));
+        }
         state.redact(found.notes.iter_mut().chain(&mut found.warnings).chain([&mut found.error]));
         Ok(Response::new(found))
     }

@@ -51,6 +51,10 @@ impl Verdict {
         self
     }
 
+    pub fn object(&self) -> &str {
+        &self.object
+    }
+
     pub(crate) fn about(self, object: &str) -> Self {
         Self { object: object.to_owned(), ..self }
     }

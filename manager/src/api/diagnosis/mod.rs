@@ -101,7 +101,7 @@ impl diagnosis_server::Diagnosis for Diagnosis {
         let (it, caller) = self.snapshot(&request).await?;
         let state = caller.knowing(Arc::clone(&it.state));
         let (mut findings, mut notes) = findings::findings_and_notes(&it, state.rights());
-        state.redact_quotes(findings.iter_mut().chain(&mut notes).map(|finding| &mut finding.message));
+        findings.iter_mut().chain(&mut notes).for_each(|it| state.redact_quote(&it.object, &mut it.message));
         let (unexamined, unprobed) =
             (findings::hosts_without_report(&it), findings::unprobed_networks(&it, state.rights()));
         Ok(Response::new(pb::ListFindingsReply { findings, unexamined, unprobed, notes }))
@@ -122,8 +122,11 @@ impl diagnosis_server::Diagnosis for Diagnosis {
             ("", node) => overview::of_node(&it, state.rights(), find::node(state.whole(), node).map_err(refused)?.id),
             (service, _) => overview::of_service(&it, find::service(&state, service).map_err(refused)?.id),
         };
-        state.redact_quotes(shown.findings.iter_mut().map(|finding| &mut finding.message));
-        state.redact_quotes(shown.tasks.iter_mut().map(|task| &mut task.message));
+        shown.findings.iter_mut().for_each(|it| state.redact_quote(&it.object, &mut it.message));
+        shown.snapshots.iter_mut().for_each(|it| state.narrow_quote(&it.service, &mut it.error));
+        for task in &mut shown.tasks {
+            state.redact_quote(if task.service.is_empty() { &task.name } else { &task.service }, &mut task.message);
+        }
         Ok(Response::new(shown))
     }
 }

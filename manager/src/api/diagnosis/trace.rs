@@ -30,8 +30,15 @@ pub(super) async fn trace(
     caller: Caller,
     asked: pb::TraceRequest,
 ) -> Result<pb::TraceReply, Refusal> {
-    let (state, _) = newest(manager).await;
-    let (state, rights) = (&*state, state.rights(caller.actor.principal));
+    let known = caller.knowing(newest(manager).await.0);
+    let (state, rights) = (known.whole(), known.rights());
+    // A verdict on a service without a backend quotes the health check of its last task.
+    let narrowed = |verdict: Verdict, ends| {
+        let object = verdict.object().to_owned();
+        let mut reply = verdict.reply(ends);
+        known.narrow_quote(&object, &mut reply.message);
+        reply
+    };
     let to: Destination = asked.to.parse()?;
     let from = match asked.from.strip_prefix("node:") {
         Some(node) => End::of_node(state, find::node(state, node)?.id),
@@ -68,7 +75,7 @@ pub(super) async fn trace(
                         hops.push(hop);
                         addresses
                     }
-                    Err(verdict) => return Ok(verdict.reply(shown)),
+                    Err(verdict) => return Ok(narrowed(verdict, shown)),
                 }
             }
         },
@@ -87,7 +94,7 @@ pub(super) async fn trace(
         }
         Err(verdict) => verdict,
     };
-    Ok(verdict.after(hops).reply(shown))
+    Ok(narrowed(verdict.after(hops), shown))
 }
 
 async fn gather(manager: &Manager, route: &Route, mut source: Probes, at_least: Duration) -> Evidence {

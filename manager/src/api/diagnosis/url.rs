@@ -54,7 +54,7 @@ pub(super) async fn trace(
         }
     }
     // A canary of another stack may have answered.
-    known.redact_quotes(
+    known.redact(
         reply.hops.iter_mut().map(|hop| &mut hop.saw).chain([&mut reply.message]).chain(&mut reply.failed_task),
     );
     Ok(reply)

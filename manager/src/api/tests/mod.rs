@@ -2,6 +2,7 @@
 
 mod confinement;
 mod logs;
+mod quotes;
 mod stage;
 
 use futures::StreamExt;
