@@ -425,6 +425,10 @@ codes! {
     NoRoute: Error,
         "The source has no route to this address. A container whose networks are all internal has no default route.",
         "put it on a network that is not internal, or give its host a route";
+    LinkLocalBlocked: Error,
+        "A user without the grant host has created the service or container, so it reaches no link-local address.",
+        "grant host to the users who deploy it, then run 'shoal service update --force NAME'; a \
+         container has to be created again";
     ContainerBlocks: Error,
         "A packet does not leave a container, or the container does not answer it. Either the container has a \
          firewall of its own, or its program accepts no more connections.",
@@ -503,21 +507,4 @@ impl FromStr for Code {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_code_is_parsed_in_any_case() {
-        for code in Code::ALL {
-            assert_eq!(code.as_str().to_lowercase().parse(), Ok(*code));
-        }
-        assert_eq!("E-LOG-MISSING".parse(), Ok(Code::LogMissing));
-    }
-
-    #[test]
-    fn a_remedy_names_the_host_and_the_service_that_are_known() {
-        assert_eq!(Code::Locked.remedy_for("m1", ""), "run 'shoal unlock' on m1");
-        assert_eq!(Code::Paused.remedy_for("m1", "GHOST"), "shoal unpause GHOST");
-        assert_eq!(Code::Paused.remedy_for("", ""), Code::Paused.remedy());
-    }
-}
+mod tests;

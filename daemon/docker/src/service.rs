@@ -99,6 +99,8 @@ pub struct Service<S = ServiceSpec> {
     pub wanted: u32,
     pub schedule: String,
     pub next_run: String,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub blocks_link_local: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize)]
@@ -212,6 +214,7 @@ pub(crate) fn with_spec<S>(s: &pb::Service, shown: S) -> Service<S> {
         wanted: s.wanted,
         schedule: spec.job.map(|job| job.schedule).unwrap_or_default(),
         next_run: time(s.next_run_ms),
+        blocks_link_local: s.blocks_link_local,
     }
 }
 

@@ -244,6 +244,7 @@ pub(super) fn service(state: &State, service: &Service) -> pb::Service {
         pending_routes: service.pending_routes.iter().flat_map(|pending| pending.addresses.iter().cloned()).collect(),
         may_convert_data: Some(shoal_control::may_convert_any(service, state)),
         discards_unnamed: service.discards_unnamed,
+        blocks_link_local: service.blocks_link_local,
     }
 }
 

@@ -95,6 +95,7 @@ fn web() -> pb::Service {
         pending_routes: Vec::new(),
         may_convert_data: None,
         discards_unnamed: false,
+        blocks_link_local: false,
         update: Some(pb::UpdateStatus {
             good_version: 0,
             excused_nodes: Vec::new(),

@@ -24,6 +24,8 @@ pub struct End {
     pub(crate) endpoints: Vec<Endpoint>,
     /// Whether this end may have a firewall of its own.
     pub(crate) may_filter: bool,
+    /// Whether its host refuses its connections to link-local addresses.
+    pub(crate) blocks_link_local: bool,
     /// The servers that `--dns` has named.
     pub(crate) name_servers: Vec<IpAddr>,
 }
@@ -55,6 +57,7 @@ impl End {
             namespace: None,
             endpoints: Vec::new(),
             may_filter: false,
+            blocks_link_local: false,
             name_servers: Vec::new(),
         }
     }
@@ -68,10 +71,19 @@ impl End {
         let endpoints = task.endpoints.clone();
         let may_filter = task.spec.sidecars.iter().any(|sidecar| sidecar.container.may_filter());
         let host = Self::of_node(state, task.node?);
-        let service = Some(task.service_name.clone());
+        let (service, blocks_link_local) = (Some(task.service_name.clone()), task.blocks_link_local);
         Some(
-            Self { name: task.name(), id: Some(task.id), service, namespace, endpoints, may_filter, ..host }
-                .with(&task.spec.container),
+            Self {
+                name: task.name(),
+                id: Some(task.id),
+                service,
+                namespace,
+                endpoints,
+                may_filter,
+                blocks_link_local,
+                ..host
+            }
+            .with(&task.spec.container),
         )
     }
 
@@ -84,7 +96,8 @@ impl End {
                 (None, task) => task.and_then(|task| Self::of_task(state, task)).unwrap_or(host),
             },
             Networking::None | Networking::Own(_) => {
-                Self { namespace: Some(container.id), endpoints: container.endpoints.clone(), ..host }
+                let (endpoints, blocks_link_local) = (container.endpoints.clone(), container.blocks_link_local);
+                Self { namespace: Some(container.id), endpoints, blocks_link_local, ..host }
             }
         };
         Self { name: container.spec.name.to_string(), id: Some(container.id), ..stack }.with(&container.spec.container)

@@ -11,6 +11,7 @@ use super::{
     end::End,
     evidence::Evidence,
     hops::{ExpectedHop, ExpectedHops},
+    link_local,
     policy::PolicyDecision,
     route::{Backend, Route, RouteKind},
     verdict::{BROKEN, OK, UNKNOWN, UNREACHED, Verdict, hop},
@@ -122,6 +123,9 @@ impl<'a> Probe<'a> {
                 Code::NoRoute,
                 format!("{} or its gateway has no route to {}", route.from, route.address),
             );
+        }
+        if let Some(refusal) = link_local::refusal(route).filter(|_| outcome != Outcome::Answered) {
+            return refusal;
         }
         let mut hops = ExpectedHops::new(self.evidence);
         hops.source(route);

@@ -12,6 +12,7 @@ mod end;
 mod evidence;
 mod hops;
 mod judge;
+mod link_local;
 pub mod name;
 mod policy;
 mod route;

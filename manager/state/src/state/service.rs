@@ -74,7 +74,7 @@ pub struct Service {
     /// `None` before level 6, and for a service of root's that is in no stack.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<Owner>,
-    /// Whether a user without the grant `host` has created it, so that it reaches no link-local address. Unset before level 9.
+    /// Whether its new tasks reach no link-local address, because its creator lacked the grant `host`. Unset before level 9.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocks_link_local: bool,
     /// Whether volumes without a name have Swarm's meaning, although the service belongs to a stack.

@@ -254,3 +254,33 @@ fn a_user_without_the_grant_host_leaves_most_of_the_address_pools_to_others() {
     w.by(ana, None, lay("shop_far", &["198.18.0.0/16"])).unwrap();
     w.by(bo, None, lay("shop_c", &[])).unwrap();
 }
+
+#[test]
+fn the_link_local_block_ends_with_a_new_version_once_the_team_has_host() {
+    let mut w = World::three_nodes();
+    let (ana, bob) = (w.user("ana", &["deploy:shop"]), w.user("bob", &["deploy:shop"]));
+    w.user("boss", &["admin"]);
+    for name in ["shop_web", "shop_db"] {
+        w.by(ana, None, create(service(name, 1, &[]))).unwrap();
+    }
+    w.by(Principal::Root, None, create(service("shop_root", 1, &[]))).unwrap();
+    let blocks_after = |w: &mut World, by, name: &str, forced: u64| {
+        let old = w.state.services.named(name).unwrap();
+        let spec = Box::new(ServiceSpec { forced: old.spec.forced + forced, ..old.spec.clone() });
+        let command = Command::UpdateService { service: old.id, version: old.version, spec, rollback: false };
+        w.by(by, None, command).unwrap();
+        w.state.services.named(name).unwrap().blocks_link_local
+    };
+    let grant = |w: &mut World, name: &str| {
+        let (name, add) = (name.parse().unwrap(), ["host:shop".parse().unwrap()].into());
+        w.apply(Command::ChangeUser { change: UserChange::Update { name, add, remove: [].into() } }).unwrap();
+    };
+    assert!(!blocks_after(&mut w, ana, "shop_root", 1), "what has access keeps it");
+    assert!(blocks_after(&mut w, ana, "shop_web", 1) && blocks_after(&mut w, Principal::Root, "shop_web", 1));
+    grant(&mut w, "ana");
+    assert!(blocks_after(&mut w, bob, "shop_web", 1) && blocks_after(&mut w, Principal::Root, "shop_web", 1));
+    assert!(blocks_after(&mut w, ana, "shop_web", 0), "its tasks stay");
+    assert!(!blocks_after(&mut w, ana, "shop_web", 1));
+    grant(&mut w, "bob");
+    assert!(!blocks_after(&mut w, Principal::Root, "shop_db", 1));
+}
