@@ -8,7 +8,10 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_state::{Network, Node, State, Task, network_mtu, table::key_of};
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
 
 /// How many silent hosts a warning names; the others are counted.
 const HOSTS_NAMED: usize = 5;
@@ -102,11 +105,14 @@ pub(super) fn of_ports(old: Option<&ServiceSpec>, new: &ServiceSpec, state: &Sta
         |it: &&Publish| old.is_some_and(|old| old.publish.contains(&Publish { host_ip: None, ..**it }));
     let closed = new.publish.iter().filter(was_everywhere).find_map(|it| {
         let ip = it.host_ip.filter(|ip| ip.is_unspecified())?;
-        let family = if ip.is_ipv4() { "IPv6" } else { "IPv4" };
-        Some(format!(
-            "the ports of {} at {ip} close for {family}; without the address they are open for both",
-            new.name
-        ))
+        let (family, other) = match ip {
+            IpAddr::V4(_) => ("IPv6", IpAddr::V6(Ipv6Addr::UNSPECIFIED)),
+            IpAddr::V6(_) => ("IPv4", IpAddr::V4(Ipv4Addr::UNSPECIFIED)),
+        };
+        let is_other = |port: &Publish| *port == Publish { host_ip: Some(other), target: port.target, ..*it };
+        (!new.publish.iter().any(is_other)).then(|| {
+            format!("the ports of {} at {ip} close for {family}; publish them at {other} too to keep both", new.name)
+        })
     });
     dark.into_iter().chain(closed).collect()
 }

@@ -352,6 +352,16 @@ fn a_deploy_says_once_that_a_port_closes_for_one_family() {
 }
 
 #[test]
+fn no_port_closes_if_it_gets_both_families() {
+    let mut lab = Lab::new(1);
+    let mut db = database("shop_db");
+    up(&mut lab, &[&db]);
+    db.publish.push(db.publish[0]);
+    (db.publish[0].host_ip, db.publish[2].host_ip) = ("0.0.0.0".parse().ok(), "::".parse().ok());
+    assert_eq!(up(&mut lab, &[&db]), "");
+}
+
+#[test]
 fn a_schedule_is_kept_or_its_loss_is_named() {
     let mut lab = with_repository(1);
     let db = |every: Option<u32>, keep_days: Option<u32>| {

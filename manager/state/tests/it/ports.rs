@@ -1,7 +1,7 @@
 //! Ports that services publish, on every host or on each task's own.
 
 use shoal_common::{
-    NodeId, ServiceId,
+    Level, NodeId, ServiceId,
     node::{DefaultBridge, NodeDescription},
     service::{Publish, PublishMode, ServiceSpec},
     task::TaskState,
@@ -190,6 +190,24 @@ fn a_port_keeps_its_family_and_needs_a_mesh_port_only_beside_the_other() {
         |w: &World, id| Vec::from_iter(w.state.services[&id].ingress.iter().map(|it| it.binding.unwrap().mesh_port));
     let web = create(&mut w, publishing("web", &[of("0.0.0.0")])).unwrap();
     assert_eq!((shown(&w, web), mesh_ports(&w, web)), (vec!["0.0.0.0:8080->80/tcp".to_owned()], vec![8080]));
-    update(&mut w, web, &[of("0.0.0.0"), of("::")]).unwrap();
+    update(&mut w, web, &[of("0.0.0.0"), Publish { target: 81, ..of("::") }]).unwrap();
     assert_eq!(mesh_ports(&w, web), [30_000, 30_001]);
+}
+
+#[test]
+fn a_port_for_both_families_is_the_port_without_an_address_from_level_9_on() {
+    for (published, mut w, is_same) in [
+        (Some(25), World::three_nodes(), true),
+        (None, World::three_nodes(), true),
+        (Some(25), World::at(Level(8)), false),
+    ] {
+        let of = |ip: &str| Publish { host_ip: ip.parse().ok(), ..at(published, Ingress) };
+        let mail = create(&mut w, publishing("mail", &[of("")])).unwrap();
+        let before = w.state.services[&mail].ingress.clone();
+        update(&mut w, mail, &[of("::"), of("0.0.0.0")]).unwrap();
+        let after = &w.state.services[&mail].ingress;
+        assert_eq!((*after == before, after.len()), (is_same, if is_same { 1 } else { 2 }));
+        update(&mut w, mail, &[of("")]).unwrap();
+        assert_eq!(w.state.services[&mail].ingress, before);
+    }
 }

@@ -1,7 +1,7 @@
 //! Ports of hosts: which are taken, by what, and which ones a new container, task or service gets.
 
 use shoal_common::{
-    Invalid, NetworkId, NodeId, ServiceId,
+    Invalid, Level, NetworkId, NodeId, ServiceId,
     container::{PortSpec, PublishedPort},
     gateway::{self, PortWay},
     port::Binding,
@@ -11,7 +11,7 @@ use shoal_common::{
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
     sync::Arc,
 };
 
@@ -122,11 +122,19 @@ impl State {
             taken.add(at(port), who.clone());
             chosen.push((publish, port));
         }
+        // `0.0.0.0` and `::` together are one port without an address, so a change between the two forms changes no host.
+        let halves = chosen.iter().filter(|_| self.level >= Level::V0_5);
+        let halves: BTreeSet<_> = halves.map(|(it, port)| (*port, it.protocol, it.target, it.host_ip)).collect();
+        let is_pair = |it: &Publish, port| {
+            let families = [IpAddr::V4(Ipv4Addr::UNSPECIFIED), IpAddr::V6(Ipv6Addr::UNSPECIFIED)];
+            families.into_iter().all(|ip| halves.contains(&(port, it.protocol, it.target, Some(ip))))
+        };
+        chosen.retain(|(it, port)| !is_pair(it, *port) || it.host_ip.is_some_and(|ip| ip.is_ipv4()));
         // Mesh ports are chosen last, so that none takes a port that the user has named.
         let mut ports = Vec::new();
         for (publish, port) in chosen {
             let mut binding = None;
-            if let Some(host_ip) = publish.host_ip {
+            if let Some(host_ip) = publish.host_ip.filter(|_| !is_pair(publish, port)) {
                 let at = |port| publish_at(publish, None, port);
                 let kept = before(publish).filter(|old| old.port == port).filter_map(|old| old.binding);
                 // A port of a whole family needs no second number, unless something has the other family.
