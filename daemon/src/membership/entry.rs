@@ -58,7 +58,8 @@ impl Cluster {
         }
         let (control_addr, origin) = chosen;
         let description = self.describe(control_addr, origin).await.map_err(failed)?;
-        let (key, signing_request_der) = joining::key(&self.config.joining(), token, control_addr).map_err(failed)?;
+        let (key, signing_request_der) =
+            joining::key(&self.config.joining(), token, addresses.role(), control_addr).map_err(failed)?;
         let join_key = join_key(&ca::public_key_sha256(&signing_request_der).map_err(failed)?);
         let request = pb::JoinRequest {
             secret: token.secret.clone(),

@@ -4,12 +4,13 @@
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 use shoal_manager::ca;
+use shoal_proto::pb;
 use shoal_rt::{JoinToken, durable, token::CaDigest};
 use std::{net::SocketAddr, path::Path};
 
 #[derive(Serialize, Deserialize)]
 struct Joining {
-    /// A digest of the token. Another token may be for another role or cluster.
+    /// A digest of the token's cluster and role. A new token for both continues the join.
     token: String,
     /// A copy of the disk has this file too, but another address. `None` in the files of earlier releases.
     #[serde(default)]
@@ -18,9 +19,19 @@ struct Joining {
     key: Vec<u8>,
 }
 
-/// Returns the key and its signing request (DER). Both are on disk when this returns.
-pub(crate) fn key(path: &Path, token: &JoinToken, address: SocketAddr) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
-    let token = CaDigest::of(token.to_string().as_bytes()).to_string();
+/// Returns the key and its signing request (DER). Both are on disk when this returns. `role` is the token's, as a manager has named it.
+pub(crate) fn key(
+    path: &Path,
+    token: &JoinToken,
+    role: pb::Role,
+    address: SocketAddr,
+) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
+    let purpose = match role {
+        // A manager of 0.4 names no role, but has only one token for each.
+        pb::Role::Unspecified => token.to_string(),
+        pb::Role::Worker | pb::Role::Manager => format!("{} {}", token.ca, role.as_str_name()),
+    };
+    let token = CaDigest::of(purpose.as_bytes()).to_string();
     // A file that cannot be parsed is replaced.
     let kept = durable::read(path)?.and_then(|bytes| serde_json::from_slice::<Joining>(&bytes).ok());
     if let Some(kept) = kept.filter(|kept| kept.token == token && kept.address == Some(address))
@@ -55,7 +66,8 @@ mod tests {
         assert_eq!(again, key);
         let public = |request: &[u8]| ca::public_key_sha256(request).unwrap();
         assert_eq!(public(&request_again), public(&request));
-        let of_a_copy = super::key(&path, &token("worker"), "192.0.2.2:2377".parse().unwrap()).unwrap();
+        let of_a_copy =
+            super::key(&path, &token("worker"), pb::Role::Unspecified, "192.0.2.2:2377".parse().unwrap()).unwrap();
         assert_ne!(of_a_copy.0, key);
         // Another token asks for another role.
         assert_ne!(key_of(&path, &token("manager")).0, key);
@@ -66,7 +78,21 @@ mod tests {
         assert!(!path.exists());
     }
 
+    #[test]
+    fn a_new_token_continues_the_join_for_the_same_cluster_and_role() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = |ca: &[u8], secret: &str, role| {
+            let token = JoinToken { ca: CaDigest::of(ca), secret: secret.to_owned() };
+            super::key(&dir.path().join("joining.json"), &token, role, "192.0.2.1:2377".parse().unwrap()).unwrap().0
+        };
+        let first = key(b"ca", "at noon", pb::Role::Worker);
+        assert_eq!(key(b"ca", "an hour later", pb::Role::Worker), first);
+        let of_manager = key(b"ca", "of managers", pb::Role::Manager);
+        assert_ne!(of_manager, first);
+        assert_ne!(key(b"other", "of managers", pb::Role::Manager), of_manager);
+    }
+
     fn key_of(path: &Path, token: &JoinToken) -> (Vec<u8>, Vec<u8>) {
-        super::key(path, token, "192.0.2.1:2377".parse().unwrap()).unwrap()
+        super::key(path, token, pb::Role::Unspecified, "192.0.2.1:2377".parse().unwrap()).unwrap()
     }
 }

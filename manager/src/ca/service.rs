@@ -86,7 +86,7 @@ impl CertificateAuthority for Authority {
         })?;
         let from = peer::address(&request)?;
         let r = request.into_inner();
-        self.role(&manager, from.ip(), &r.secret).await?;
+        let role = self.role(&manager, from.ip(), &r.secret).await?;
         if token::end_of(&r.secret).is_some_and(|end| end <= clock::now()) {
             tracing::warn!(%from, "a join is refused: its token has expired");
             return Err(Status::unauthenticated(
@@ -97,7 +97,8 @@ impl CertificateAuthority for Authority {
             let state = manager.consensus.state().borrow().clone();
             let own = state.nodes.get(&manager.node).map(|own| own.description.control_addr.to_string());
             let manager_addr = own.unwrap_or_default();
-            return Ok(Response::new(pb::Certificate { manager_addr, ..Default::default() }));
+            let role = pb::Role::from(role).into();
+            return Ok(Response::new(pb::Certificate { manager_addr, role, ..Default::default() }));
         };
         let description: NodeDescription = description.try_into().map_err(refused)?;
         let availability =
