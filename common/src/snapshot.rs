@@ -22,6 +22,9 @@ use crate::{
 pub use access::{Access, PASSWORD, RepositoryName};
 pub use tags::{HistoryId, TaggedVolume, Tags};
 
+/// How a host begins the error of the command before a snapshot. The command's output follows.
+pub const COMMAND_FAILED: &str = "the command before the snapshot has failed";
+
 /// The longest error or progress of a snapshot that the log keeps.
 pub const TEXT_MAX_BYTES: usize = 1024;
 const REPLACED_MARK: &str = ".replaced-";

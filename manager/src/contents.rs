@@ -5,6 +5,7 @@
 
 use shoal_common::{
     health::{CHECK_AWAITED, CHECK_FAILED},
+    snapshot::COMMAND_FAILED,
     user::{Access, Principal},
 };
 use shoal_proto::pb;
@@ -12,9 +13,6 @@ use std::collections::BTreeMap;
 
 /// Stands for a command. An empty one would mean that the image's applies.
 const HIDDEN: &str = "(hidden)";
-
-/// How a host begins the error of a snapshot's command. The command's output follows.
-const SNAPSHOT_COMMAND_FAILED: &str = "the command before the snapshot has failed";
 
 /// How much of an object's contents a caller sees.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -200,9 +198,7 @@ impl Sight {
 
     /// The message of a starting or unhealthy task ends with the output of its check, which often repeats its variables.
     pub(crate) fn narrow_message(self, message: &mut String) {
-        for start in
-            [CHECK_FAILED, CHECK_AWAITED, SNAPSHOT_COMMAND_FAILED].into_iter().filter(|_| self != Self::Contents)
-        {
+        for start in [CHECK_FAILED, CHECK_AWAITED, COMMAND_FAILED].into_iter().filter(|_| self != Self::Contents) {
             message.truncate(message.find(start).map_or(message.len(), |at| at + start.len()));
         }
     }
@@ -225,7 +221,7 @@ mod tests {
                 status: Some(pb::RunStatus { message: format!("{CHECK_FAILED}: hunter2"), ..Default::default() }),
                 ..Default::default()
             };
-            let mut error = format!("{SNAPSHOT_COMMAND_FAILED}: hunter2");
+            let mut error = format!("{COMMAND_FAILED}: hunter2");
             sight.narrow_message(&mut error);
             assert_eq!(error.contains("hunter2"), has_values);
             let mut variables = vec!["KEY=hunter2=a".to_owned()];

@@ -43,7 +43,7 @@ pub(super) async fn take(
         say("running the command before the snapshot".to_owned());
         let args = ["sh", "-c", command].map(str::to_owned).into();
         let done = run_command(host.runtime(), &container, args, COMMAND_TIMEOUT).await;
-        done.map_err(|why| format!("the command before the snapshot has failed: {why}"))?;
+        done.map_err(|why| format!("{}: {why}", shoal_common::snapshot::COMMAND_FAILED))?;
         turn = turns.of_mirrors(&say).await;
     }
     // Without tags, the cluster is at a level at which no slot claims a volume without a name.
