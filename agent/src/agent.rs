@@ -116,7 +116,7 @@ impl Agent {
             underlay_mtu: membership.description.underlay_mtu,
             is_unfiltered: false,
             // No port may open because the rules could not be read.
-            admission: shoal_plan::admission::Admission::ByInputRules,
+            admission: shoal_plan::nft::Admission::ByInputRules,
             keeps_idle: false,
             rewrites: false,
             has_ipv6: std::path::Path::new("/proc/sys/net/ipv6").exists(),

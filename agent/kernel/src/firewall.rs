@@ -22,8 +22,7 @@ use crate::{
     namespace::Namespace,
     netlink::{Refusal, Socket, nftables, reentry, route, ruleset},
     netns, nft,
-    observe::address_of,
-    ours::{FIREWALLD, is_our_table, is_ours},
+    ours::{FIREWALLD, address_of, is_our_table, is_ours},
 };
 
 /// How long to wait for another program that changes a legacy table.
@@ -47,9 +46,12 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, FirewallAcces
             if is_firewalld { Some(FirewallAccess::of_firewalld(&table)) } else { FirewallAccess::of_iptables(&table) };
         found.extend(access.map(|access| (firewall, access)));
     }
-    for (firewall, table) in legacy(ns) {
-        // If `iptables` is missing, assume no rules. The attempt to add ours then reports the missing program.
-        let access = table.as_ref().map_or(Some(FirewallAccess::default()), FirewallAccess::of_iptables);
+    for (firewall, _, table) in legacy(ns, &["filter"]) {
+        let access = match table {
+            Ok(table) => FirewallAccess::of_iptables(&table),
+            // If `iptables` is missing, assume no rules. The attempt to add ours then reports the missing program.
+            Err(error) => (error.kind() == io::ErrorKind::NotFound).then(FirewallAccess::default),
+        };
         found.extend(access.map(|access| (firewall, access)));
     }
     Ok(found)
@@ -58,7 +60,9 @@ pub(crate) fn observe(ns: &Namespace) -> Result<BTreeMap<Firewall, FirewallAcces
 /// All tables of other programs that filter packets.
 pub(crate) fn foreign(ns: &Namespace) -> Result<Vec<Ruleset>, Refusal> {
     let mut tables = ruleset::filters(&mut ns.filter(), |table| !is_our_table(table))?;
-    tables.extend(legacy(ns).into_iter().filter_map(|(_, table)| table));
+    for (firewall, name, table) in legacy(ns, &firewall::INPUT_TABLES) {
+        tables.push(table.unwrap_or_else(|_| Ruleset::unread(name, family_of(firewall))));
+    }
     Ok(tables)
 }
 
@@ -75,7 +79,7 @@ pub(crate) fn inlets(ns: &Namespace) -> Result<Inlets, Refusal> {
     Ok(route::inlets(&links).filter_map(inlet).collect())
 }
 
-/// Checks that the kernel can send a packet [through the input rules](shoal_plan::admission) and back.
+/// Checks that the kernel can send a packet through the input rules and back.
 pub(crate) fn readmits(ns: &Namespace) -> Result<(), Refusal> {
     let links = [(names::uplink(), 1)].into();
     let has_ipv6 = fs::exists("/proc/sys/net/ipv6")?;
@@ -107,9 +111,9 @@ pub fn survey() -> Result<Survey, Error> {
     read().map_err(|source| Error::Observe { ns: Ns::Host, what: "firewalls", source })
 }
 
-/// Reads the `filter` tables of legacy `iptables`. A table is `None` if its program is missing. Only existing tables
-/// are read, because the program would create a missing one.
-fn legacy(ns: &Namespace) -> Vec<(Firewall, Option<Ruleset>)> {
+/// Reads these tables of legacy `iptables`, each with the name that messages give it. Only existing tables are read, because
+/// the program would create a missing one.
+fn legacy(ns: &Namespace, wanted: &[&'static str]) -> Vec<(Firewall, String, io::Result<Ruleset>)> {
     let mut lists = ns.firewalls.lock();
     for (firewall, name) in [(Firewall::LegacyV4, "ip_tables_names"), (Firewall::LegacyV6, "ip6_tables_names")] {
         // Either every namespace has the file or none: the kernel has loaded `ip_tables`, or not.
@@ -123,29 +127,31 @@ fn legacy(ns: &Namespace) -> Vec<(Firewall, Option<Ruleset>)> {
         let mut names = [0; LIST_BYTES];
         // A list can no longer be read after `ip_tables` was unloaded.
         let Ok(length) = list.read_at(&mut names, 0) else { return false };
-        existing
-            .extend(names[..length].split(|byte| *byte == b'\n').any(|name| name == b"filter").then_some(*firewall));
+        let exists = |table: &&&str| names[..length].split(|byte| *byte == b'\n').any(|name| name == table.as_bytes());
+        existing.extend(wanted.iter().filter(exists).map(|table| (*firewall, *table)));
         true
     });
     if existing.is_empty() {
         return Vec::new();
     }
-    let saved = || existing.into_iter().filter_map(saved).collect();
-    ns.enter(saved).unwrap_or_default()
+    let read = |(firewall, table): (Firewall, &str)| {
+        let name = format!("{table} of {}", firewall.program());
+        let text = saved(firewall, table).inspect_err(|error| tracing::debug!(name, %error, "cannot read a table"));
+        (firewall, name.clone(), text.map(|text| Ruleset::of_saved(name, family_of(firewall), &text)))
+    };
+    ns.enter(|| existing.into_iter().map(read).collect()).unwrap_or_default()
 }
 
-fn saved(firewall: Firewall) -> Option<(Firewall, Option<Ruleset>)> {
-    match Command::new(format!("{}-save", firewall.program())).args(["-t", "filter"]).output() {
-        Ok(Output { status, stdout, .. }) if status.success() => {
-            let family = if firewall == Firewall::LegacyV4 { Ip::V4 } else { Ip::V6 };
-            let name = format!("filter of {}", firewall.program());
-            Some((firewall, Some(Ruleset::of_saved(name, family, &String::from_utf8_lossy(&stdout)))))
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Some((firewall, None)),
-        failed => {
-            tracing::debug!(?firewall, ?failed, "cannot read a table of iptables");
-            None
-        }
+fn family_of(legacy: Firewall) -> Ip {
+    if legacy == Firewall::LegacyV4 { Ip::V4 } else { Ip::V6 }
+}
+
+fn saved(firewall: Firewall, table: &str) -> io::Result<String> {
+    let Output { status, stdout, stderr } =
+        Command::new(format!("{}-save", firewall.program())).args(["-t", table]).output()?;
+    match status.success() {
+        true => Ok(String::from_utf8_lossy(&stdout).into_owned()),
+        false => Err(io::Error::other(String::from_utf8_lossy(&stderr))),
     }
 }
 

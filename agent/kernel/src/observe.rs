@@ -9,7 +9,7 @@ use rtnetlink::packet_route::{
 };
 use shoal_common::{LinkName, network::MacvlanMode};
 use shoal_plan::{
-    Flow, Flows, Link, LinkKind, Namespace as NamespaceState, Ns, Table, World, admission::Reentry, names, nft::Family,
+    Flow, Flows, Link, LinkKind, Namespace as NamespaceState, Ns, Reentry, Table, World, names, nft::Family,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,11 +25,10 @@ use crate::{
     namespaces::Namespaces,
     netlink::{Refusal, reentry, route, routing, wireguard::Wireguard},
     nft,
-    ours::is_ours,
+    ours::{address_of, is_ours},
     sysctl,
 };
 
-pub(crate) use message::address_of;
 use message::{link_of, macvlan_mode, note, number, other_namespace, route_of};
 
 /// Tunnels that the kernel creates in every new namespace once their modules are loaded, unless

@@ -1,6 +1,7 @@
 //! Tells our links, tables and addresses from those of others.
 
-use rtnetlink::packet_route::link::LinkMessage;
+use ipnet::IpNet;
+use rtnetlink::packet_route::{address::AddressMessage, link::LinkMessage};
 use shoal_plan::{
     Ns, names,
     nft::{Family, Ip},
@@ -38,4 +39,10 @@ pub(crate) fn is_our_table(name: &str) -> bool {
 pub(crate) fn is_kernels(ns: Ns, ip: IpAddr) -> bool {
     let ours = ns == Ns::Host && ip == names::link_local_gateway().addr();
     matches!(ip, IpAddr::V6(v6) if v6.is_unicast_link_local()) && !ours
+}
+
+/// The address, unless the kernel assigned it itself (link-local).
+pub(crate) fn address_of(ns: Ns, message: &AddressMessage) -> Option<IpNet> {
+    let ip = route::own_address(message)?;
+    IpNet::new(ip, message.header.prefix_len).ok().filter(|_| !is_kernels(ns, ip))
 }

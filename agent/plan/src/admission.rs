@@ -3,61 +3,24 @@
 //! The kernel translates a packet before it routes it, so a connection to a container never passes the input hook. Therefore
 //! the first packet from another machine goes round once:
 //!
-//! 1. The host's table leaves it untranslated, and gives it the class [`ASKS`].
+//! 1. The host's table leaves it untranslated, and gives it the class `ASKS`.
 //! 2. It passes the input rules of all programs. If they let it in, the last chain sends a copy to the loopback link, with a mark
 //!    that names the link on which it arrived, and drops the packet. No tracked connection remains.
 //! 3. A filter of the loopback link (`tc`) hands the copy to that link again, so forward rules see the true link.
-//! 4. The copy gets the class [`ADMITTED`], and is translated. Later packets follow its tracked connection.
+//! 4. The copy gets the class `ADMITTED`, and is translated. Later packets follow its tracked connection.
 //!
 //! The copy passes the output hook too. It takes the loopback link because nearly every firewall accepts that, and because it
 //! needs no route. Without its filter a copy is dropped, so a fault closes the port.
 
-use shoal_common::LinkName;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::{
     names,
     nft::{self, Family, Ip, Protocol},
     ns::Ns,
     op::Op,
-    world::Namespace,
+    world::{Namespace, Reentry},
 };
-
-/// The traffic classes of a first packet before and after the input rules. A veth link resets the class and the mark, so no
-/// container can claim them.
-pub(crate) const ASKS: u16 = 0x736a;
-pub(crate) const ADMITTED: u16 = 0x736b;
-/// The bits that the mark of each copy has. The lowest 23 are the index of its link.
-pub(crate) const COPY: u32 = 0x1f00_0000;
-/// The bit for a copy whose original could be fragmented. Without that right, a datagram may not fit into an overlay.
-pub(crate) const MAY_FRAGMENT: u32 = 0x0080_0000;
-/// The priority of our filters on the loopback link. The digits are "sh" in ASCII, hex.
-pub const FILTER_PRIORITY: u16 = 7368;
-
-/// Which clients from other machines a host's published ports admit.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub enum Admission {
-    /// The host has no input rules.
-    #[default]
-    Everybody,
-    ByInputRules,
-    /// The kernel cannot send a packet round. These ports are closed, because the input rules refuse an unknown client there.
-    Except(BTreeSet<(Ip, Protocol, u16)>),
-}
-
-/// The links on which copies may have to arrive, as observed.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Reentry {
-    /// The indexes of the host's own links. The ports of a bridge are left out: their packets arrive on the bridge.
-    pub links: BTreeMap<LinkName, u32>,
-    /// The indexes for which we have a filter, each with whether it still leads to that link.
-    pub filters: BTreeMap<u32, bool>,
-}
-
-/// The mark of a copy that must arrive on the link with this index.
-pub fn mark(index: u32) -> u32 {
-    COPY | index
-}
 
 /// The operations that must come before the host's table changes, and those that must come after it. There are none if `have`
 /// was not observed.

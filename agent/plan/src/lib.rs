@@ -10,7 +10,7 @@
 //! - A plan may be abandoned after any operation, because the next one begins with what the kernel has.
 //! - No rule leads to a destination before it answers, or after it stops.
 
-pub mod admission;
+mod admission;
 mod announce;
 pub mod capacity;
 pub mod desired;
@@ -47,5 +47,6 @@ pub use op::Op;
 pub use plan::plan;
 pub use shared::{Set, Shared, differences};
 pub use world::{
-    Fdb, Firewall, FirewallAccess, Link, LinkKind, Namespace, Neighbour, Peer, PortFlags, Route, SelfManaged, World,
+    Fdb, Firewall, FirewallAccess, Link, LinkKind, Namespace, Neighbour, Peer, PortFlags, Reentry, Route, SelfManaged,
+    World,
 };

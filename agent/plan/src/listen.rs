@@ -17,8 +17,6 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
 };
 
-use crate::{firewall::Port, ip::Ip};
-
 /// An address and port in the host's namespace. An unspecified address means all addresses of its family.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Listener {
@@ -45,14 +43,6 @@ pub enum Publisher {
 }
 
 pub type Listeners = BTreeMap<Listener, ListenerTargets>;
-
-impl Listener {
-    /// The port as other machines see it. `None` if only this host reaches it.
-    pub fn port_for_others(&self) -> Option<Port> {
-        let at = Some(self.at.ip()).filter(|ip| !ip.is_unspecified());
-        (!self.at.ip().is_loopback()).then_some((Ip::of(self.at.ip()), self.transport, at, self.at.port()))
-    }
-}
 
 impl fmt::Display for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

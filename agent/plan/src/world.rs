@@ -9,7 +9,6 @@ use std::{
 };
 
 use crate::{
-    admission::Reentry,
     ip::Ip,
     link_record::LinkRecord,
     nft::{Family, Flow, Protocol, Table},
@@ -87,6 +86,15 @@ pub struct Namespace {
     /// Observed in the host's namespace: the firewalls that refuse forwarded packets by default or have rules of ours
     /// ([`crate::firewall`]).
     pub firewalls: BTreeMap<Firewall, FirewallAccess>,
+}
+
+/// The links on which copies may have to arrive, as observed.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reentry {
+    /// The indexes of the host's own links. The ports of a bridge are left out: their packets arrive on the bridge.
+    pub links: BTreeMap<LinkName, u32>,
+    /// The indexes for which we have a filter, each with whether it still leads to that link.
+    pub filters: BTreeMap<u32, bool>,
 }
 
 /// Marks a namespace that its containers may configure ([`crate::self_managed`]).

@@ -20,7 +20,7 @@ use shoal_common::{
     tunnel::PublicKey,
 };
 use shoal_kernel::Kernel;
-use shoal_plan::{Desired, HostFacts, Ns, Op, SelfManaged, World, admission::Admission, expected, is_same_network};
+use shoal_plan::{Desired, HostFacts, Ns, Op, SelfManaged, World, expected, is_same_network, nft::Admission};
 use shoal_rt::Backoff;
 use shoal_runtime::Runtime;
 use std::{

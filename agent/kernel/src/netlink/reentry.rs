@@ -3,7 +3,7 @@
 
 use nix::errno::Errno;
 use rtnetlink::packet_core::{NLM_F_CREATE, NLM_F_EXCL};
-use shoal_plan::admission::{FILTER_PRIORITY, mark};
+use shoal_plan::nft::{REENTRY_PRIORITY, reentry_mark};
 use std::collections::BTreeMap;
 
 use super::{
@@ -39,7 +39,7 @@ fn header(handle: u32, parent: u32, filter: u32) -> Vec<u8> {
 /// The priority and the protocol of our filters.
 fn ours() -> u32 {
     const ETH_P_ALL: u16 = 3;
-    u32::from(FILTER_PRIORITY) << 16 | u32::from(ETH_P_ALL.to_be())
+    u32::from(REENTRY_PRIORITY) << 16 | u32::from(ETH_P_ALL.to_be())
 }
 
 fn word(bytes: &[u8], nth: usize) -> Option<u32> {
@@ -84,7 +84,7 @@ pub(crate) fn add(socket: &mut Socket, index: u32) -> Result<(), Refusal> {
     socket.ask_one(qdisc(RTM_NEWQDISC, NLM_F_CREATE | NLM_F_EXCL)).or_else(unless(Errno::EEXIST))?;
     // Classic BPF: load the mark, compare it, and return a match or none. The classifier `u32` sees marks only in some kernels.
     let program: [(u16, [u8; 2], u32); 4] =
-        [(0x20, [0, 0], MARK), (0x15, [0, 1], mark(index)), (0x06, [0, 0], u32::MAX), (0x06, [0, 0], 0)];
+        [(0x20, [0, 0], MARK), (0x15, [0, 1], reentry_mark(index)), (0x06, [0, 0], u32::MAX), (0x06, [0, 0], 0)];
     let instructions =
         program.map(|(code, jumps, value)| [&code.to_ne_bytes()[..], &jumps, &value.to_ne_bytes()].concat());
     let [mut mirred, mut action, mut actions, mut options] = [const { Vec::new() }; 4];

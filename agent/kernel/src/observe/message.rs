@@ -3,7 +3,6 @@
 use ipnet::IpNet;
 use rtnetlink::packet_route::{
     AddressFamily,
-    address::AddressMessage,
     link::{
         InfoBridgePort, InfoData, InfoKind, InfoMacVlan, InfoPortData, InfoVlan, InfoVxlan, LinkAttribute, LinkFlags,
         LinkInfo, LinkMessage, MacVlanMode,
@@ -15,10 +14,7 @@ use shoal_common::{LinkName, MacAddr, Mtu, network::MacvlanMode};
 use shoal_plan::{Fdb, Link, LinkKind, LinkRecord, Neighbour, Ns, PortFlags, Route};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::{
-    netlink::route::{self, own_address},
-    ours::is_kernels,
-};
+use crate::netlink::route;
 
 /// The index of a link's other end or parent, and the ID of the namespace that it is in.
 pub(super) fn number(message: &LinkMessage) -> Option<(u32, Option<i32>)> {
@@ -131,12 +127,6 @@ pub(super) fn port(data: &[InfoBridgePort]) -> PortFlags {
 
 pub(super) fn mac(bytes: &[u8]) -> Option<MacAddr> {
     bytes.try_into().ok().map(MacAddr)
-}
-
-/// The address, unless the kernel assigned it itself (link-local).
-pub(crate) fn address_of(ns: Ns, message: &AddressMessage) -> Option<IpNet> {
-    let ip = own_address(message)?;
-    IpNet::new(ip, message.header.prefix_len).ok().filter(|_| !is_kernels(ns, ip))
 }
 
 /// Stores a forwarding entry or neighbour if it was configured, not learned.

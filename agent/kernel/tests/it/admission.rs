@@ -6,7 +6,12 @@ use crate::fixture::{
     traffic::{ask_at_length, call, echo, echo_datagrams, hold, lives},
 };
 use shoal_common::port::Protocol;
-use shoal_plan::{HostFacts, Ns, admission::Admission, desired, nft::Ip, plan};
+use shoal_plan::{
+    HostFacts, Ns, desired,
+    firewall::closed_ports,
+    nft::{Admission, Ip},
+    plan,
+};
 use std::net::IpAddr;
 
 fn addresses(last: u8) -> [IpAddr; 2] {
@@ -73,6 +78,45 @@ async fn input_rules_judge_each_new_connection_of_another_machine_once() {
     a.run(Ns::Host, "ip link set shoal0 mtu 1300");
     b.run(Ns::Host, "ip route add 192.0.2.1 dev wire0 mtu lock 1500");
     ask_at_length(&b, Ns::Host, (addresses(1)[0], 8080), 1400).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_copy_outlasts_the_marks_of_output_rules_and_never_circles_for_ever() {
+    let [a, b] = hosts(Admission::ByInputRules).await;
+    a.run(
+        Ns::Host,
+        "nft 'table inet vpn { chain c { type route hook output priority mangle; th dport 8080 mark set 1; }; }'",
+    );
+    for here in addresses(1) {
+        call(&b, Ns::Host, (here, 8080)).unwrap();
+        ask_at_length(&b, Ns::Host, (here, 8080), 4000).unwrap();
+    }
+    let rule = r#"iifname lan0 tcp dport 8081 counter meta priority set "1:10""#;
+    a.run(
+        Ns::Host,
+        &format!("nft 'table inet qos {{ chain c {{ type filter hook prerouting priority mangle; {rule}; }}; }}'"),
+    );
+    addresses(1).into_iter().for_each(|here| drop(call(&b, Ns::Host, (here, 8081))));
+    let table = a.run(Ns::Host, "nft list table inet qos");
+    let rounds: u32 = table.split("packets ").nth(1).and_then(|it| it.split(' ').next()).unwrap().parse().unwrap();
+    assert!(rounds < 1000, "{table}");
+}
+
+#[tokio::test]
+async fn each_table_of_iptables_that_can_refuse_a_client_counts() {
+    let [a, _] = Host::pair();
+    let inlets = a.kernel.inlets().await.unwrap();
+    let rules = "iptables-legacy -t mangle -A INPUT -p udp --dport 53 -j DROP
+        iptables-nft -A INPUT -p udp --sport 67 --dport 68 -j ACCEPT; iptables-nft -P INPUT DROP";
+    a.run(Ns::Host, &format!("set -e; {rules}"));
+    let (tables, port) = (a.kernel.foreign_rules().await.unwrap(), (Ip::V4, Protocol::Udp, None, 53));
+    let open = |program| {
+        format!("port 53/udp will close on wire0; to keep it open: {program} -I INPUT -p udp --dport 53 -j ACCEPT")
+    };
+    assert_eq!(
+        Vec::from_iter(closed_ports(&tables, [port], &inlets, true).iter().map(ToString::to_string)),
+        ["iptables", "iptables-legacy -t mangle"].map(open)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

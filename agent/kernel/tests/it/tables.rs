@@ -4,10 +4,8 @@ use crate::fixture::Host;
 use shoal_common::{MacAddr, Vni};
 use shoal_plan::routing::others::{OtherRouting, OtherRule, Selects};
 use shoal_plan::{
-    Backend, Namespace, Ns, Op, Set, Table, World,
-    admission::Admission,
-    mesh,
-    nft::{self, Family, Protocol, Vip},
+    Backend, Namespace, Ns, Op, Set, Table, World, mesh,
+    nft::{self, Admission, Family, Protocol, Vip},
     plan,
 };
 use std::{

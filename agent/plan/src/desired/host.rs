@@ -11,8 +11,8 @@ use super::{
     ports::Ports,
 };
 use crate::{
-    admission::Admission,
-    mesh, names, nft,
+    mesh, names,
+    nft::{self, Admission},
     ns::Ns,
     routing::{Lookups, Routing, hold, others::OtherRouting},
     transit::Transit,

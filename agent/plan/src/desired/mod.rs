@@ -33,9 +33,9 @@ pub use ports::{mesh_port, route_target};
 pub use same::is_same_network;
 
 use crate::{
-    admission::Admission,
     listen::{Listener, Listeners},
     names,
+    nft::Admission,
     nft::{self, Table},
     ns::Ns,
     routing::others::OtherRouting,

@@ -1,5 +1,5 @@
 //! Finds the published ports that the host's input rules close to an unknown client, and the line that opens them. The kernel
-//! decides about real clients ([`crate::admission`]), so this mostly serves messages.
+//! decides about real clients (`crate::admission`), so this mostly serves messages.
 
 use ipnet::IpNet;
 use shoal_common::LinkName;
@@ -15,10 +15,26 @@ use super::{
     probe::outside_address,
     rules::{Packet, RuleLocation},
 };
-use crate::nft::{Ip, Protocol};
+use crate::{
+    Listener,
+    nft::{Ip, Protocol},
+};
+
+/// The tables of `iptables` whose chain `INPUT` can refuse a packet.
+pub const INPUT_TABLES: [&str; 3] = ["filter", "mangle", "security"];
+/// The source port of the unknown client.
+const CLIENT_PORT: u16 = 54321;
 
 /// Links on which other machines reach the host, with their addresses.
 pub type Inlets = BTreeMap<LinkName, BTreeSet<IpNet>>;
+
+impl Listener {
+    /// The port as other machines see it. `None` if only this host reaches it.
+    pub fn port_for_others(&self) -> Option<Port> {
+        let at = Some(self.at.ip()).filter(|ip| !ip.is_unspecified());
+        (!self.at.ip().is_loopback()).then_some((Ip::of(self.at.ip()), self.transport, at, self.at.port()))
+    }
+}
 
 /// Consecutive ports that one firewall closes on the same links.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -27,6 +43,8 @@ pub struct ClosedPorts {
     pub ports: RangeInclusive<u16>,
     pub closure: Closure,
     opener: Opener,
+    /// Whether an output rule refuses the copy of an admitted packet.
+    is_of_copy: bool,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,6 +62,7 @@ enum Opener {
         has_rule: bool,
     },
     Firewalld,
+    /// The program, with the table unless that is `filter`.
     Iptables(String),
     /// The table and its base chain.
     Nft(String),
@@ -51,15 +70,19 @@ enum Opener {
 
 impl Opener {
     fn of(table: &Ruleset, place: RuleLocation<'_>) -> Self {
-        let is_iptables = place.entry == "INPUT" && ["ip filter", "ip6 filter"].contains(&table.name.as_str());
-        if table.chains.keys().any(|chain| chain.starts_with("ufw")) {
+        let of_nft = table.name.split_once(' ').filter(|_| ["INPUT", "OUTPUT"].contains(&place.entry));
+        let of_nft = of_nft.and_then(|(family, name)| match family {
+            "ip" => Some((name, "iptables")),
+            "ip6" => Some((name, "ip6tables")),
+            _ => None,
+        });
+        let of_iptables = table.name.split_once(" of ").or(of_nft);
+        if place.entry != "OUTPUT" && table.chains.keys().any(|chain| chain.starts_with("ufw")) {
             Self::Ufw { has_rule: place.chain.contains("-user-") }
-        } else if table.name == "inet firewalld" {
+        } else if table.name == "inet firewalld" && place.entry != "filter_OUTPUT" {
             Self::Firewalld
-        } else if let Some(program) = table.name.strip_prefix("filter of ") {
-            Self::Iptables(program.to_owned())
-        } else if is_iptables {
-            Self::Iptables(if table.family == Some(Ip::V6) { "ip6tables" } else { "iptables" }.to_owned())
+        } else if let Some((name, program)) = of_iptables.filter(|(name, _)| INPUT_TABLES.contains(name)) {
+            Self::Iptables(if name == "filter" { program.to_owned() } else { format!("{program} -t {name}") })
         } else {
             Self::Nft(format!("{} {}", table.name.escape_debug(), place.entry.escape_debug()))
         }
@@ -76,11 +99,12 @@ impl ClosedPorts {
     pub fn opening(&self) -> String {
         let (transport, dashed, with_colon) = (self.transport, self.range('-'), self.range(':'));
         match &self.opener {
+            Opener::Iptables(program) if self.is_of_copy => format!("{program} -I OUTPUT -o lo -j ACCEPT"),
+            Opener::Nft(chain) if self.is_of_copy => format!("nft insert rule {chain} oifname lo accept"),
             Opener::Ufw { has_rule: false } => format!("ufw allow {with_colon}/{transport}"),
+            // ufw prepends no rule that differs from another only in its verdict. `allow` replaces that one.
             Opener::Ufw { has_rule: true } => {
-                format!(
-                    "ufw allow {with_colon}/{transport} (first delete the rule that denies it: see ufw status numbered)"
-                )
+                format!("ufw prepend allow {with_colon}/{transport} && ufw allow {with_colon}/{transport}")
             }
             Opener::Firewalld => {
                 let add = format!("--add-port={dashed}/{transport}");
@@ -101,9 +125,21 @@ impl fmt::Display for ClosedPorts {
     }
 }
 
-/// Those of these ports that the input rules refuse, or may refuse, on one of these links.
-pub fn closed_ports(tables: &[Ruleset], ports: impl IntoIterator<Item = Port>, inlets: &Inlets) -> Vec<ClosedPorts> {
-    let mut each: BTreeMap<(Protocol, Opener, u16), Closure> = BTreeMap::new();
+/// Whether the first packet of a client has to pass these tables before it is translated. After the translation, a rule of
+/// `prerouting` would not see the published port either.
+pub fn judges_clients(tables: &[Ruleset]) -> bool {
+    tables.iter().any(|table| table.filters_at(Hook::Input) || table.filters_at(Hook::Translated))
+}
+
+/// Those of these ports that the input rules refuse, or may refuse, on one of these links. On a host that `readmits` packets, also
+/// those whose copies the output rules refuse for certain.
+pub fn closed_ports(
+    tables: &[Ruleset],
+    ports: impl IntoIterator<Item = Port>,
+    inlets: &Inlets,
+    readmits: bool,
+) -> Vec<ClosedPorts> {
+    let mut each: BTreeMap<(Protocol, Opener, bool, u16), Closure> = BTreeMap::new();
     for (family, transport, at, port) in ports {
         for (link, to) in arrivals(inlets, family, at) {
             let packet = Packet {
@@ -114,14 +150,17 @@ pub fn closed_ports(tables: &[Ruleset], ports: impl IntoIterator<Item = Port>, i
                 transport,
                 from: Some(outside_address(family)),
                 to: Some(to),
+                source_port: Some(CLIENT_PORT),
                 port: Some(port),
                 asked_port: Some(port),
                 is_answer: false,
                 is_translated: false,
             };
+            let copy = readmits.then(|| packet.copy());
             for table in tables {
-                for (place, is_certain) in table.refusals(&packet) {
-                    let closure = each.entry((transport, Opener::of(table, place), port)).or_default();
+                let of_copy = copy.as_ref().and_then(|copy| table.refuses(copy)).map(|place| ((place, true), true));
+                for ((place, is_certain), is_of_copy) in table.refusals(&packet).map(|it| (it, false)).chain(of_copy) {
+                    let closure = each.entry((transport, Opener::of(table, place), is_of_copy, port)).or_default();
                     closure.links.insert(link.clone());
                     closure.certain.extend(is_certain.then_some(family));
                 }
@@ -129,10 +168,11 @@ pub fn closed_ports(tables: &[Ruleset], ports: impl IntoIterator<Item = Port>, i
         }
     }
     let mut all: Vec<ClosedPorts> = Vec::new();
-    for ((transport, opener, port), closure) in each {
-        match all.last_mut().filter(|it| (it.transport, &it.opener, &it.closure) == (transport, &opener, &closure)) {
+    for ((transport, opener, is_of_copy, port), closure) in each {
+        let next = ClosedPorts { transport, ports: port..=port, closure, opener, is_of_copy };
+        match all.last_mut().filter(|it| **it == ClosedPorts { ports: it.ports.clone(), ..next.clone() }) {
             Some(last) if *last.ports.end() + 1 == port => last.ports = *last.ports.start()..=port,
-            Some(_) | None => all.push(ClosedPorts { transport, ports: port..=port, closure, opener }),
+            Some(_) | None => all.push(next),
         }
     }
     all
@@ -196,6 +236,15 @@ mod tests {
         let open = |ports| format!("to keep it open: iptables-legacy -I INPUT -p tcp --dport {ports} -j ACCEPT");
         for (policy, rules, expected) in [
             ("ACCEPT", "", vec![]),
+            ("ACCEPT", "-A OUTPUT -m owner --uid-owner 7 -j REJECT", vec![]),
+            (
+                "ACCEPT",
+                "-A OUTPUT -p tcp -m tcp --dport 80 -j REJECT",
+                vec![
+                    "port 80/tcp will close on eth0, eth1; to keep it open: iptables-legacy -I OUTPUT -o lo -j ACCEPT"
+                        .to_owned(),
+                ],
+            ),
             (
                 "DROP",
                 "-A INPUT -p tcp -m multiport --dports 80,8000:8999 -j ACCEPT",
@@ -212,9 +261,9 @@ mod tests {
                 vec![format!("port 80/tcp may close to some clients on eth0, eth1; {}", open("80"))],
             ),
         ] {
-            let saved = format!("*filter\n:INPUT {policy} [0:0]\n{rules}\nCOMMIT\n");
+            let saved = format!("*filter\n:INPUT {policy} [0:0]\n:OUTPUT ACCEPT [0:0]\n{rules}\nCOMMIT\n");
             let tables = [Ruleset::of_saved("filter of iptables-legacy".to_owned(), Ip::V4, &saved)];
-            let found = closed_ports(&tables, ports.map(|(at, port)| (Ip::V4, Protocol::Tcp, at, port)), &inlets);
+            let found = closed_ports(&tables, ports.map(|(at, port)| (Ip::V4, Protocol::Tcp, at, port)), &inlets, true);
             assert_eq!(Vec::from_iter(found.iter().map(ToString::to_string)), expected, "{rules}");
         }
     }

@@ -88,6 +88,7 @@ fn way(
         from: None,
         to: at,
         port: Some(port),
+        source_port: None,
         asked_port: Some(port),
         is_answer: false,
         is_translated: false,
@@ -101,6 +102,6 @@ fn way(
     };
     let forwarded =
         Packet { hook: Hook::Forward, output: output.as_ref().unwrap_or(underlay).to_string(), ..translated.clone() };
-    let copy = Packet { hook: Hook::Output, input: String::new(), output: "lo".to_owned(), ..arriving.clone() };
-    [arriving, translated, forwarded].into_iter().chain(host.readmits.contains(&transport).then_some(copy)).collect()
+    let copy = host.readmits.contains(&transport).then(|| arriving.copy());
+    [arriving, translated, forwarded].into_iter().chain(copy).collect()
 }

@@ -59,7 +59,7 @@ pub enum Hook {
     Translated,
     Input,
     Forward,
-    /// Only the copy of an [admitted](crate::admission) packet is tried there.
+    /// Only the copy of an admitted packet is tried there.
     Output,
 }
 
@@ -112,6 +112,8 @@ pub enum Field {
     Network(usize),
     /// The type of the destination address (`RTN_*`).
     DestinationType,
+    /// The source port, and then the destination port.
+    Ports,
     DestinationPort,
     /// [`Field::Transport`] and [`Field::DestinationPort`], in four bytes each.
     TransportAndPort,
@@ -134,10 +136,18 @@ pub(super) struct Packet {
     pub(super) transport: Protocol,
     pub(super) from: Option<IpAddr>,
     pub(super) to: Option<IpAddr>,
+    pub(super) source_port: Option<u16>,
     pub(super) port: Option<u16>,
     pub(super) asked_port: Option<u16>,
     pub(super) is_answer: bool,
     pub(super) is_translated: bool,
+}
+
+impl Packet {
+    /// The copy that leaves on the loopback link once the input rules have admitted this packet.
+    pub(super) fn copy(&self) -> Self {
+        Self { hook: Hook::Output, input: String::new(), output: "lo".to_owned(), ..self.clone() }
+    }
 }
 
 /// Where a packet is refused.
@@ -168,6 +178,18 @@ struct Outcomes<'a> {
 }
 
 impl Ruleset {
+    /// Stands for a table that exists and cannot be read. It may have any input rule.
+    pub fn unread(name: String, family: Ip) -> Self {
+        let rule = Rule { number: 1, tests: vec![Test::Unknown], verdict: Verdict::Continue, ours: None };
+        let input = Chain { hook: Some(Hook::Input), drops: false, rules: vec![rule] };
+        Self { name, family: Some(family), chains: [("INPUT".to_owned(), input)].into() }
+    }
+
+    /// Whether this table may do anything but accept at this hook.
+    pub fn filters_at(&self, hook: Hook) -> bool {
+        self.chains.values().any(|chain| chain.hook == Some(hook) && (chain.drops || !chain.rules.is_empty()))
+    }
+
     /// Where this table refuses the packet for certain.
     pub(super) fn refuses(&self, packet: &Packet) -> Option<RuleLocation<'_>> {
         self.refusals(packet).find_map(|(place, is_certain)| is_certain.then_some(place))
@@ -300,6 +322,7 @@ impl Field {
                     Field::offsets(packet.family).into_iter().zip(values).rfind(|(at, _)| *at <= offset)?;
                 value?.get(offset - start..)?.to_vec()
             }
+            Field::Ports => [packet.source_port?, packet.port?].map(u16::to_be_bytes).concat(),
             Field::DestinationPort => packet.port?.to_be_bytes().into(),
             Field::DestinationType => (packet.hook == Hook::Input).then(|| RTN_LOCAL.to_ne_bytes().into())?,
             Field::TransportAndPort => {

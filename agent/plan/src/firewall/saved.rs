@@ -1,4 +1,4 @@
-//! Reads what `iptables-save -t filter` prints.
+//! Reads what `iptables-save` prints for one table.
 
 use ipnet::IpNet;
 

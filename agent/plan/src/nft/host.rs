@@ -9,11 +9,10 @@ use std::{
 };
 
 use super::{
-    Access, Action, Addresses, Balanced, End, Flows, Hook, Interface, Ip, Match, Mesh, Protocol, Publication, Rule,
-    Table, admission, at, backend, balance, link_local, mesh, publish, rule, table,
+    Access, Action, Addresses, Admission, Balanced, End, Flows, Hook, Interface, Ip, Match, Mesh, Protocol,
+    Publication, Rule, Table, admission, at, backend, balance, link_local, mesh, publish, rule, table,
 };
 use crate::{
-    admission::Admission,
     listen::{PROXIED_CLASS, PROXIED_SOURCE},
     names,
     routing::{ARRIVES, others::SourceTable},
@@ -101,7 +100,8 @@ pub fn host(of: &HostRules) -> Table {
             let mut rules = [publish(&of.ports, local), balance(&of.ingress, local)].concat();
             // Each of these rules translates a new connection, so each must tag it.
             rules.iter_mut().filter(|_| of.keeps_idle).for_each(|rule| rule.matches.push(Match::Tag));
-            [of.left_to_listeners(), if local { Vec::new() } else { admission::gate(of) }, rules].concat()
+            let gate = || admission::gate(&of.admission, &of.ports, &of.ingress, of.bridges.keys().cloned().collect());
+            [of.left_to_listeners(), if local { Vec::new() } else { gate() }, rules].concat()
         };
         chains.push(at(Hook::NatPrerouting, "pre", rules(false)));
         chains.push(at(Hook::NatOutput, "out", rules(true)));

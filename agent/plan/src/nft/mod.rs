@@ -25,7 +25,7 @@ use std::{
 };
 
 pub use crate::ip::Ip;
-pub use admission::{allow_fragments, readmit};
+pub use admission::{Admission, REENTRY_PRIORITY, allow_fragments, readmit, reentry_mark};
 pub use bridge::{Port, narrowing, port, ports};
 pub use edit::{Edit, edits};
 pub use forward::{Forward, forward};
@@ -247,6 +247,7 @@ pub(crate) fn without(of: &Table, links: &BTreeSet<LinkName>) -> Table {
                 | Match::Unreachable(_)
                 | Match::Fragment(_)
                 | Match::AllowsFragments
+                | Match::LastHop(_)
                 | Match::NotOwnMac(_)
                 | Match::NotOwnV4(_)
                 | Match::NotOwnV6(_)

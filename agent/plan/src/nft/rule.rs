@@ -285,6 +285,8 @@ pub enum Match {
     Fragment(Ip),
     /// In a table for IPv4, the flag "don't fragment" is clear.
     AllowsFragments,
+    /// In a table for this family, the packet's TTL or hop limit is below 2.
+    LastHop(Ip),
     /// The source is an address of this host.
     FromHere,
     /// The connection's original destination is in this block.

@@ -179,6 +179,8 @@ impl fmt::Display for Match {
             Match::Fragment(Ip::V4) => f.write_str("ip frag-off & 0x3fff != 0"),
             Match::Fragment(Ip::V6) => f.write_str("ip6 nexthdr 44"),
             Match::AllowsFragments => f.write_str("ip frag-off & 0x4000 == 0"),
+            Match::LastHop(Ip::V4) => f.write_str("ip ttl & 254 == 0"),
+            Match::LastHop(Ip::V6) => f.write_str("ip6 hoplimit & 254 == 0"),
             Match::FromHere => f.write_str("fib saddr type local"),
             Match::AskedAt(net) => write!(f, "ct original {} daddr {}", family_of(net), net_text(net)),
             Match::SentBy(end) => write!(f, "ct direction {}", end.direction()),

@@ -4,9 +4,8 @@ use std::fmt;
 
 use super::Op;
 use crate::{
-    admission::{FILTER_PRIORITY, mark},
     names,
-    nft::{self, Edit, Flow, Ip},
+    nft::{self, Edit, Flow, Ip, REENTRY_PRIORITY, reentry_mark},
     ns::Ns,
     routing::{ARRIVES, BARRIER_METRIC, Lookups, NARROW_MTU, RETURNS, Routing, SOURCE_TABLE, TABLE},
     world::{Firewall, Peer},
@@ -171,11 +170,11 @@ impl fmt::Display for Op {
                 }
             }
             Op::AddReentry { ns, index } => {
-                write!(f, "tc -n {ns} filter replace dev lo egress prio {FILTER_PRIORITY} handle {index} bpf")?;
-                write!(f, " # mark {:#x}: mirred ingress redirect to link {index}", mark(*index))
+                write!(f, "tc -n {ns} filter replace dev lo egress prio {REENTRY_PRIORITY} handle {index} bpf")?;
+                write!(f, " # mark {:#x}: mirred ingress redirect to link {index}", reentry_mark(*index))
             }
             Op::DelReentry { ns, index } => {
-                write!(f, "tc -n {ns} filter del dev lo egress prio {FILTER_PRIORITY} handle {index} bpf")
+                write!(f, "tc -n {ns} filter del dev lo egress prio {REENTRY_PRIORITY} handle {index} bpf")
             }
             Op::ChangeTable { ns, family, gone, come, digest, .. } => {
                 let of = format!("{family} {}", family.table());

@@ -1,10 +1,10 @@
-//! Decides how the host's input rules count for its published ports ([`shoal_plan::admission`]).
+//! Decides how the host's input rules count for its published ports (`agent/plan/src/admission.rs`).
 
 use shoal_common::{condition::Condition, finding::Code};
 use shoal_plan::{
     Listener,
-    admission::Admission,
-    firewall::{ClosedPorts, Hook, Ruleset, closed_ports},
+    firewall::{ClosedPorts, Hook, Ruleset, closed_ports, judges_clients},
+    nft::Admission,
 };
 
 use super::Reconciler;
@@ -13,13 +13,8 @@ impl Reconciler {
     /// Updates the facts that follow from the rules of other programs, and returns whether one has changed.
     pub(super) async fn observe_input_rules(&mut self) -> bool {
         let Ok(tables) = self.kernel.foreign_rules().await else { return false };
-        let filters_at = |hook| {
-            let chains = tables.iter().flat_map(|table| table.chains.values());
-            chains.filter(|it| it.hook == Some(hook)).any(|chain| chain.drops || !chain.rules.is_empty())
-        };
-        let is_unfiltered = !filters_at(Hook::Input);
-        // After the translation, a rule would not see the published port either.
-        let admission = if is_unfiltered && !filters_at(Hook::Translated) {
+        let is_unfiltered = !tables.iter().any(|table| table.filters_at(Hook::Input));
+        let admission = if !judges_clients(&tables) {
             Admission::Everybody
         } else if self.can_readmit().await {
             Admission::ByInputRules
@@ -54,7 +49,8 @@ impl Reconciler {
         let host = self.kernel.host_facts(self.facts.vtep).await?;
         let mut inlets = self.kernel.inlets().await?;
         inlets.retain(|link, _| link == host.way_out.as_ref().unwrap_or(&host.link));
-        let mut closed = closed_ports(tables, ports.filter_map(Listener::port_for_others), &inlets);
+        let readmits = self.has_readmitted && judges_clients(tables);
+        let mut closed = closed_ports(tables, ports.filter_map(Listener::port_for_others), &inlets, readmits);
         closed.retain(|it| !it.closure.certain.is_empty());
         Ok(closed)
     }

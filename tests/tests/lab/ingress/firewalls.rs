@@ -148,6 +148,10 @@ fn ufw(lab: &Lab) -> anyhow::Result<()> {
     after(lab, "ufw allow from 172.31.0.202 to any port 8080:8081 proto tcp", WAYS / 2 + 2)?;
     after(lab, "ufw allow 8080/tcp; ufw allow 8081/tcp; ufw reload", WAYS)?;
     foretold(lab, "")?;
+    after(lab, "ufw deny 8080/tcp; ufw deny 8081/tcp", WAYS / 2 + 2)?;
+    let opening = "ufw prepend allow 8080/tcp && ufw allow 8080/tcp";
+    foretold(lab, &format!("port 8080/tcp will close on eth0; to keep it open: {opening}"))?;
+    after(lab, &format!("{opening}; ufw allow 8081/tcp"), WAYS)?;
     on_both(lab, "ufw disable")
 }
 

@@ -109,6 +109,7 @@ fn field(kind: &str, data: &[u8]) -> Option<Field> {
         ("ct", 12) if attribute(data, 3) == Some(&[0]) => Field::AskedPort,
         // NFT_PAYLOAD_{NETWORK,TRANSPORT}_HEADER
         ("payload", 1) => Field::Network(number(data, 3)?.try_into().ok()?),
+        ("payload", 2) if number(data, 3) == Some(0) => Field::Ports,
         ("payload", 2) if number(data, 3) == Some(2) => Field::DestinationPort,
         ("payload", 2) if number(data, 3) == Some(13) => Field::TcpFlags,
         // NFT_FIB_RESULT_ADDRTYPE, and NFTA_FIB_F_DADDR
@@ -187,14 +188,14 @@ fn elements(
     // A range ends where the next key is, which may begin another range too.
     keys.sort_by(|a, b| (&a.0, a.1).cmp(&(&b.0, b.1)));
     let beginnings = keys.iter().enumerate().filter(|(_, (_, begins, ..))| *begins);
-    let span = |(nth, (key, _, verdict, last)): (usize, &(Vec<u8>, bool, Verdict, Option<Vec<u8>>))| {
+    let spans = beginnings.map(|(nth, (key, _, verdict, last))| {
         let next = || keys.get(nth + 1).map_or(Unbounded, |(next, ..)| Excluded(next.clone()));
         // An element of a concatenation has its own end.
         let is_open = has_ranges && !matches!(loaded, Some((Field::TransportAndPort, _)));
         let end = if is_open { next() } else { Included(last.as_ref().unwrap_or(key).clone()) };
         ((Included(key.clone()), end), verdict.clone())
-    };
-    Ok(Some(beginnings.map(span).collect()))
+    });
+    Ok(Some(spans.collect()))
 }
 
 fn verdict(data: Option<&[u8]>) -> Verdict {

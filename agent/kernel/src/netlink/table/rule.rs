@@ -256,6 +256,11 @@ impl Expressions<'_> {
                 self.masked(&[0x3f, 0xff]);
                 self.compare(false, &[0, 0]);
             }
+            Match::LastHop(ip) => {
+                self.payload(1, if *ip == Ip::V4 { 8 } else { 7 }, 1, REG_1);
+                self.masked(&[0xfe]);
+                self.compare(true, &[0]);
+            }
             Match::AllowsFragments => {
                 self.payload(1, 6, 2, REG_1);
                 self.masked(&[0x40, 0]);
