@@ -152,6 +152,9 @@ keys! {
         pub aliases: Vec<Spanned<String>>,
         pub ipv4_address: Option<Spanned<String>>,
         pub ipv6_address: Option<Spanned<String>>,
+        pub gw_priority: Option<i32>,
+        /// Its place among the networks of its service, from 0. Only a [`crate::Stack`] has it.
+        pub place: Option<u32> as "x-shoal place",
     }
 
     pub struct Port {

@@ -105,7 +105,9 @@ fn address<T: FromStr>(key: &str, text: &Spanned<String>, report: &mut Report) -
 }
 
 fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) -> Result<(), Diagnostic> {
-    for (network, attachment) in &service.networks {
+    let mut attachments = Vec::from_iter(&service.networks);
+    attachments.sort_by_key(|(_, attachment)| attachment.place);
+    for (network, attachment) in attachments {
         // A task without a network is on the default bridge of its host.
         if network == "bridge" && service.networks.len() == 1 {
             continue;

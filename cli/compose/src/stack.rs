@@ -1,7 +1,10 @@
 //! The names that a project's objects have in the cluster. They are those of `docker stack deploy`.
 
 use shoal_common::{Name, file::FileKind, route::Route};
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use crate::{
     Diagnostic, Position, Severity, Spanned, conflicts,
@@ -27,12 +30,16 @@ pub struct Stack {
 impl Project {
     /// Names each object `STACK_KEY`, unless it has a `name` or is external. A service keeps its key, such as `db`, as an alias,
     /// so that the stack's other services find it. Networks that no service uses are left out.
+    ///
+    /// A service's networks get their order here, from what the file says: the highest `gw_priority`, then the stack's own, then
+    /// their keys. The default route and the names follow that order, so the name of the stack must not count.
     pub fn in_stack(self, stack: &str) -> Result<Stack, Vec<Diagnostic>> {
         let mut report = Report::default();
         let mut project = self;
         let used: BTreeSet<&String> = project.services.values().flat_map(|service| service.networks.keys()).collect();
         let networks = project.networks.iter().filter(|(name, _)| used.contains(name));
         let networks = networks.map(|(name, network)| (name.clone(), network.clone())).collect();
+        let external: BTreeSet<&String> = project.networks.iter().filter(|it| it.1.external).map(|it| it.0).collect();
 
         let (network_names, networks) = renamed(networks, stack, named, &mut report);
         let (volume_names, volumes) = renamed(project.volumes, stack, as_it_is, &mut report);
@@ -58,9 +65,11 @@ impl Project {
             let name = named(if name.len() < whole.len() { name } else { whole }, &at, &mut report);
             let alias = Spanned { value: key.to_lowercase(), at: at.clone() };
             let this = &mut service.value;
-            for (key, network) in std::mem::take(&mut this.networks) {
+            let mut attachments = Vec::from_iter(std::mem::take(&mut this.networks));
+            attachments.sort_by_key(|(key, it)| (Reverse(it.gw_priority.unwrap_or(0)), external.contains(key)));
+            for (place, (key, mut network)) in (0..).zip(attachments) {
                 let name = final_name(&network_names, &key);
-                let mut network = network;
+                network.value.place = Some(place);
                 if !PREDEFINED.contains(&name.as_str()) && !network.aliases.contains(&alias) {
                     network.value.aliases.push(alias.clone());
                 }

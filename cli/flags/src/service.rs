@@ -290,11 +290,14 @@ fn text(field: &mut Option<String>, value: Option<&String>) {
     set(field, value.map(|value| (!value.is_empty()).then(|| value.clone())));
 }
 
+/// A spec has only the order of its networks, so those that it has already count with priority 0.
 fn join(spec: &mut Spec, networks: &[Attachment]) -> Result<(), Invalid> {
-    for Attachment { network, aliases, fixed } in networks {
+    for Attachment { network, aliases, fixed, gw_priority: _ } in networks {
         let aliases = aliases.iter().map(|alias| alias.parse()).collect::<Result<_, _>>()?;
         spec.join(NetworkAttachment { network: network.clone(), aliases, fixed: *fixed });
     }
+    let priority = |name: &str| networks.iter().find(|it| it.network == name).map_or(0, |it| it.gw_priority);
+    spec.networks.sort_by_key(|it| std::cmp::Reverse(priority(&it.network)));
     Ok(())
 }
 

@@ -60,10 +60,12 @@ pub struct Attachment {
     pub network: String,
     pub aliases: Vec<String>,
     pub fixed: FixedAddresses,
+    pub gw_priority: i32,
 }
 
 pub fn attachment(s: &str) -> Result<Attachment, String> {
-    let mut out = Attachment { network: String::new(), aliases: vec![], fixed: FixedAddresses::default() };
+    let mut out =
+        Attachment { network: String::new(), aliases: vec![], fixed: FixedAddresses::default(), gw_priority: 0 };
     if !s.contains('=') {
         return Ok(Attachment { network: s.to_owned(), ..out });
     }
@@ -77,10 +79,15 @@ pub fn attachment(s: &str) -> Result<Attachment, String> {
             Some(("ip6", v)) => {
                 out.fixed.v6 = Some(v.parse().map_err(|_| "ip6: expected an IPv6 address, such as fd00::3")?)
             }
+            Some(("gw-priority", v)) => {
+                out.gw_priority = v.parse().map_err(|_| "gw-priority: expected a whole number")?
+            }
             Some((k @ ("driver-opt" | "mac-address"), _)) => {
                 return Err(format!("{k} is not supported for services yet"));
             }
-            Some(_) | None => return Err("expected NAME, or name=NAME,alias=ALIAS,ip=ADDRESS,ip6=ADDRESS".to_owned()),
+            Some(_) | None => {
+                return Err("expected NAME, or name=NAME,alias=ALIAS,ip=ADDRESS,ip6=ADDRESS,gw-priority=N".to_owned());
+            }
         }
     }
     out.fixed.is_required = !out.fixed.is_unset();
@@ -215,7 +222,8 @@ mod tests {
 
     #[test]
     fn networks_and_ports_are_read_in_both_notations() {
-        let blue = Attachment { network: "blue".into(), aliases: vec![], fixed: FixedAddresses::default() };
+        let blue =
+            Attachment { network: "blue".into(), aliases: vec![], fixed: FixedAddresses::default(), gw_priority: 0 };
         assert_eq!(attachment("blue"), Ok(blue.clone()));
         assert_eq!(
             attachment("name=blue,alias=db,alias=sql"),

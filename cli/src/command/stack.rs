@@ -4,6 +4,7 @@ mod compose;
 mod converge;
 mod copies;
 mod data;
+mod default_route;
 mod deploy;
 mod files;
 mod find;
@@ -92,14 +93,18 @@ async fn dry_run(client: &Client, a: &Wanted) -> Result<ExitCode, Failure> {
 
 async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, Failure> {
     let files = StackFiles::read(&a.files)?;
-    let request = files.request(&a.stack)?;
+    let (stack, request) = files.request(&a.stack)?;
     if client.is_remote() {
         out::warnings(&files.local_binds(&request));
     }
     let commit = history::commit(files.directory());
     let mut request = pb::DeployStackRequest { commit, prune: a.prune, keeps_unnamed: Some(false), ..request };
+    let present = shoal_client::services::list(client, &[]).await?;
+    if request.services.iter().any(|spec| spec.networks.len() > 1) {
+        let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
+        out::warnings(&default_route::check(&stack, &request, &present, &networks).map_err(files::failed)?);
+    }
     if a.resolve_image != "never" {
-        let present = shoal_client::services::list(client, &[]).await?;
         pin(client, &mut request, &present, &|_| Resolve::of_flag(&a.resolve_image)).await?;
     }
     Ok(request)

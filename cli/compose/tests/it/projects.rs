@@ -226,6 +226,25 @@ fn variables_can_stay_as_they_are() {
 }
 
 proptest! {
+    #[test]
+    fn the_order_of_a_services_networks_is_the_files_whatever_the_stack_is_called(
+        stack in "[a-z]{1,4}",
+        networks in proptest::collection::btree_map("[a-z]{5}", (any::<bool>(), -1..2_i32, "[a-z]{6}"), 1..5),
+    ) {
+        let (mut attached, mut declared) = (String::new(), String::new());
+        for (key, (is_external, priority, name)) in &networks {
+            attached += &format!("{key}: {{gw_priority: {priority}, aliases: [of-{key}]}}, ");
+            let named = if name.as_str() < "m" { format!(", name: {name}{key}") } else { String::new() };
+            declared += &format!("{key}: {{external: {is_external}{named}}}, ");
+        }
+        let text = format!("services: {{app: {{image: i, networks: {{{attached}}}}}}}\nnetworks: {{{declared}}}");
+        let (name, stack) = (format!("{stack}_app"), project(&text).in_stack(&stack).unwrap());
+        let (spec, _) = stack.spec(&name, &stack.project.services[&name]).unwrap();
+        let keys = Vec::from_iter(spec.networks.iter().map(|it| it.aliases[0].as_str().trim_start_matches("of-")));
+        prop_assert_eq!(keys.len(), networks.len());
+        prop_assert!(keys.is_sorted_by_key(|key| (-networks[*key].1, networks[*key].0, *key)), "{:?}", keys);
+    }
+
     /// Cuts, doubles and mixes parts of a file that has every key.
     #[test]
     fn no_file_makes_the_loader_panic(cuts in proptest::collection::vec((0..9_000_usize, 0..60_usize), 1..5), junk in ".{0,9}") {

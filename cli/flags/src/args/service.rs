@@ -172,7 +172,7 @@ pub struct Create {
     /// replicated, or global (one task on every host); replicated-job or global-job: the tasks run until they are complete
     #[arg(long, default_value = "replicated", value_parser = ["replicated", "global", "replicated-job", "global-job"])]
     pub mode: String,
-    /// Network to join: NAME, or name=NAME,alias=ALIAS,ip=ADDRESS,ip6=ADDRESS; repeatable
+    /// Network to join: NAME, or name=NAME,alias=ALIAS,ip=ADDRESS,ip6=ADDRESS,gw-priority=N; repeatable
     #[arg(long, value_parser = attachment)]
     pub network: Vec<Attachment>,
     /// Environment variable: NAME=VALUE, or NAME to copy it from here; repeatable
@@ -268,7 +268,7 @@ pub struct Update {
     /// Environment variable to remove: NAME; repeatable
     #[arg(long)]
     pub env_rm: Vec<String>,
-    /// Network to join: NAME, or name=NAME,alias=ALIAS,ip=ADDRESS,ip6=ADDRESS; repeatable
+    /// Network to join: NAME, or name=NAME,alias=ALIAS,ip=ADDRESS,ip6=ADDRESS,gw-priority=N; repeatable
     #[arg(long, value_parser = attachment)]
     pub network_add: Vec<Attachment>,
     /// Network to leave, by name or id; repeatable

@@ -89,13 +89,14 @@ impl StackFiles {
     pub(super) fn checked(&self) -> Result<String, Failure> {
         let missing = RefCell::new(Vec::new());
         let note = |why: Diagnostic| missing.borrow_mut().push(Diagnostic { severity: Severity::Note, ..why });
-        let (loaded, _) = self.load(ANY_STACK, &|file| Ok(self.content(file).map_err(note).unwrap_or_default()))?;
+        let (loaded, ..) = self.load(ANY_STACK, &|file| Ok(self.content(file).map_err(note).unwrap_or_default()))?;
         self.note(&missing.into_inner())?;
         Ok(loaded.to_yaml())
     }
 
-    pub(super) fn request(&self, stack: &Name) -> Result<pb::DeployStackRequest, Failure> {
-        Ok(self.load(stack.as_str(), &|file| self.content(file))?.1)
+    pub(super) fn request(&self, stack: &Name) -> Result<(Stack, pb::DeployStackRequest), Failure> {
+        let (_, stack, request) = self.load(stack.as_str(), &|file| self.content(file))?;
+        Ok((stack, request))
     }
 
     pub(super) fn directory(&self) -> &Path {
@@ -166,14 +167,14 @@ impl StackFiles {
         file.read(&file.at, &self.around.environment, &read)
     }
 
-    fn load(&self, stack: &str, content: &Content<'_>) -> Result<(Loaded, pb::DeployStackRequest), Failure> {
+    fn load(&self, stack: &str, content: &Content<'_>) -> Result<(Loaded, Stack, pb::DeployStackRequest), Failure> {
         let loaded = shoal_compose::load(&self.sources, &self.around, &read).map_err(failed)?;
         self.note(&loaded.notes)?;
         let stack = loaded.project.clone().in_stack(stack).map_err(failed)?;
         self.note(&stack.notes)?;
         let (request, notes) = deployment(&loaded, &stack, content).map_err(failed)?;
         self.note(&notes)?;
-        Ok((loaded, request))
+        Ok((loaded, stack, request))
     }
 
     fn note(&self, notes: &[Diagnostic]) -> Result<(), Failure> {
@@ -251,7 +252,7 @@ mod tests {
         }
         let compose_file = vec![dir.path().join("compose.yaml")];
         let flags = Files { compose_file, env_file: Vec::new(), profile: Vec::new(), strict: false };
-        let mut request = StackFiles::read(&flags).unwrap().request(&"shop".parse().unwrap()).unwrap();
+        let mut request = StackFiles::read(&flags).unwrap().request(&"shop".parse().unwrap()).unwrap().1;
         let container = request.services.remove(0).container.unwrap();
         assert_eq!((&*container.image, container.user(), &*container.env["MODE"]), ("shop", "ana", "fast"));
     }
@@ -297,7 +298,7 @@ mod tests {
     #[test]
     fn a_constraint_keeps_its_blanks() {
         let files = files("deploy: {placement: {constraints: [node.labels.site != New York]}}", false);
-        let spec = files.request(&"shop".parse().unwrap()).unwrap().services.remove(0);
+        let spec = files.request(&"shop".parse().unwrap()).unwrap().1.services.remove(0);
         let constraint: shoal_common::service::Constraint = spec.placement.unwrap().constraints[0].parse().unwrap();
         assert_eq!(constraint.value, "New York");
     }

@@ -131,7 +131,7 @@ fn until(condition: compose::Condition) -> Milestone {
     }
 }
 
-fn refused(at: &Position, problem: impl Into<String>, advice: impl Into<String>) -> Diagnostic {
+pub(super) fn refused(at: &Position, problem: impl Into<String>, advice: impl Into<String>) -> Diagnostic {
     Diagnostic { at: at.clone(), severity: Severity::Error, problem: problem.into(), advice: advice.into(), more: 0 }
 }
 

@@ -28,6 +28,7 @@ use super::{
 use crate::{
     command::{
         stack::{
+            default_route,
             deploy::{Resolve, pin},
             files::{StackFiles, failed},
             find, history,
@@ -188,12 +189,13 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     request.copies = packed.iter().filter_map(|it| Some(it.copy.as_ref()?.message())).collect();
     recreate::by_flags(&mut request, a, &deployed.claims);
     selection.restrict(&mut request, &stack, &present);
-    let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
-    let networks = Vec::from_iter(networks.into_iter().filter_map(|it| it.spec));
+    let listed = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
+    let networks = Vec::from_iter(listed.iter().filter_map(|it| it.spec.clone()));
     if !has_rules {
         hosts.encrypt_at_level_8(&networks, &mut request);
     }
     ipv6::choose(&stack, &networks, hosts.without_ipv4(), &mut request).iter().for_each(|note| notes.once(note));
+    out::warnings(&default_route::check(&stack, &request, &present, &listed).map_err(failed)?);
     request.project = project.map(|it| pb::Project { notes: notes.digests(!a.services.is_empty()), ..it });
     let builds = Build::all(&stack, &loaded, (&request, &selection.deployed), &hosts)?;
     let of_flag = if a.of_compose.pull == Some(true) { Resolve::Always } else { Resolve::of_flag(&a.resolve_image) };
