@@ -1,6 +1,8 @@
 //! What a workload really gets on its networks: which addresses, which default routes, and the way of its published ports.
 //! The managers, the hosts' plans and the commands all ask here.
 
+use ipnet::IpNet;
+
 use crate::service::ContainerSpec;
 
 /// Where a network leads, apart from its own members.
@@ -44,6 +46,31 @@ pub fn of_ports<T>(links: impl IntoIterator<Item = (T, Exit)>) -> Option<PortWay
         .enumerate()
         .find(|(_, (_, exit))| *exit == Exit::Host)
         .map(|(n, (link, _))| PortWay { link, is_detour: n > 0 })
+}
+
+/// One network of a workload, for [`has_way_out`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Way {
+    pub exit: Exit,
+    /// Whether it has IPv4 and IPv6.
+    pub families: [bool; 2],
+    /// Whether it enforces a policy that has no outgoing rule for the workload.
+    pub is_shut: bool,
+}
+
+impl Way {
+    pub fn families_of(subnets: impl Iterator<Item = IpNet> + Clone) -> [bool; 2] {
+        [true, false].map(|is_v4| subnets.clone().any(|net| net.addr().is_ipv4() == is_v4))
+    }
+}
+
+/// Whether a workload can connect to any address outside of its networks' members. `ways` are in the order of preference.
+pub fn has_way_out(ways: impl Iterator<Item = Way> + Clone) -> bool {
+    let by_default = |family: usize| {
+        let links = ways.clone().filter(|way| way.families[family]).map(|way| (way.is_shut, way.exit));
+        default_route(links).is_some_and(|(is_shut, _)| !is_shut)
+    };
+    by_default(0) || by_default(1) || ways.clone().any(|way| way.exit == Exit::Lan)
 }
 
 /// Whether a `--sysctl` switches IPv6 off for the link with this name. The kernel then refuses its addresses and routes.

@@ -12,7 +12,7 @@
 //! - A cluster name never leaves the host. Nor does the name of a task that has ended, nor an unknown single label, nor
 //!   any name below the domain of a view.
 //! - An answer comes from the newest zone at the time of the query.
-//! - A container sees only its own networks. If all of them are internal, its queries reach no upstream server.
+//! - A container sees only its own networks. If it has no way out of them, its queries reach no upstream server.
 //! - One container cannot use up the resolver (`share`).
 //!
 //! The name of a network is not a domain of its own: on a network called `dev`, `www.web.dev` is a public name unless a
@@ -28,6 +28,7 @@
 
 mod answer;
 mod chance;
+mod exits;
 #[cfg(test)]
 mod fixture;
 mod frame;

@@ -37,7 +37,6 @@ pub(crate) type Services = BTreeMap<ServiceId, Arc<ServiceAssignment>>;
 pub(crate) struct Network {
     pub(crate) name: Box<[u8]>,
     pub(crate) subnets: Vec<IpNet>,
-    pub(crate) internal: bool,
     /// Whether names lead only to IPv4 addresses.
     ipv6_is_outgoing: bool,
     /// Whether each team finds only its own containers here, as on a host's default bridge.
@@ -149,7 +148,6 @@ impl Network {
         let mut now = before.filter(|before| *before.name == *name).cloned().unwrap_or_else(|| Self {
             name: name.into(),
             subnets: Vec::new(),
-            internal: false,
             ipv6_is_outgoing: false,
             separates_teams: false,
             endpoints: Endpoints::new(),
@@ -160,7 +158,6 @@ impl Network {
             hosts: OnceLock::new(),
         });
         now.subnets = network.subnets.iter().map(|s| s.net).collect();
-        now.internal = network.internal;
         now.ipv6_is_outgoing = network.ipv6_is_outgoing;
         now.separates_teams = matches!(&network.kind, NetworkKind::Bridge(bridge) if bridge.is_default);
         now.follow_endpoints(endpoints);

@@ -16,6 +16,7 @@ use std::{
 };
 
 use crate::{
+    exits::Exits,
     labels::Labels,
     network::{Entry, Network, Presence, Rank, TASKS},
     scope::Scope,
@@ -26,6 +27,7 @@ use crate::{
 pub struct Zone {
     generation: Generation,
     networks: BTreeMap<NetworkId, Network>,
+    exits: Exits,
     /// Aliases that only one container can resolve.
     links: BTreeMap<WorkloadId, Vec<Link>>,
     pub(crate) views: Views,
@@ -82,7 +84,8 @@ impl Zone {
         let networks = assignment.networks.iter().map(network).collect();
         let managers = assignment.node.iter().flat_map(|node| node.managers.values().copied()).collect();
         let (generation, views) = (assignment.generation, self.views.clone());
-        let mut zone = Zone { generation, networks, links: BTreeMap::new(), views, managers };
+        let exits = Exits::of(assignment);
+        let mut zone = Zone { generation, networks, exits, links: BTreeMap::new(), views, managers };
         for (id, container) in &assignment.containers {
             let key = |name: &shoal_common::Name| Some(Labels::parse(name.as_str())?.key());
             let links = container.spec.attachments().iter().flat_map(|a| a.links.iter().map(|l| (a.network, l)));
@@ -109,11 +112,9 @@ impl Zone {
         self.generation
     }
 
-    /// Whether a container's queries may go to upstream servers. False if all its networks are internal, because a
-    /// queried name can leak data (CVE-2024-29018). Also false while its networks are unknown, because they could be
-    /// internal.
+    /// Whether a container's queries may go to upstream servers.
     pub(crate) fn reaches_outside(&self, scope: &Scope) -> bool {
-        !scope.only_ours && (scope.networks.is_empty() || self.visible(scope).any(|n| !n.internal))
+        !scope.only_ours && (scope.networks.is_empty() || self.exits.let_out(scope))
     }
 
     pub(crate) fn visible<'z>(&'z self, scope: &'z Scope) -> impl Iterator<Item = &'z Network> + Clone {

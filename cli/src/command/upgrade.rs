@@ -97,8 +97,13 @@ async fn ask_notices(client: &Client) -> Result<Vec<Notice>, Failure> {
     let request = pb::ListMountsRequest { services: notices::unnamed::concerned(&services) };
     let mounts = client.control().list_mounts(request).await?.into_inner().mounts;
     let level = Level(client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().level());
-    let nodes = if level < Level::V0_5 { shoal_client::nodes::list(client, &[]).await? } else { Vec::new() };
-    Ok(notices::of_cluster(&Answers { services, mounts, nodes }))
+    let mut answers = Answers { services, mounts, ..Answers::default() };
+    if level < Level::V0_5 {
+        answers.nodes = shoal_client::nodes::list(client, &[]).await?;
+        answers.networks =
+            client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
+    }
+    Ok(notices::of_cluster(&answers))
 }
 
 fn print_notices(notices: &[Notice]) -> Result<(), Failure> {

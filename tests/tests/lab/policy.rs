@@ -1,5 +1,7 @@
 //! Who reaches whom on a network with a policy.
 
+mod order;
+
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_tests::{Lab, Shape, eventually, in_lab};

@@ -6,7 +6,9 @@ use hickory_proto::{
     rr::{DNSClass, RData},
 };
 use proptest::prelude::*;
-use shoal_common::{NetworkId, ServiceId, Views, WorkloadId, container::ContainerLink, service::EndpointMode};
+use shoal_common::{
+    NetworkId, ServiceId, Views, WorkloadId, container::ContainerLink, policy::PolicyMode, service::EndpointMode,
+};
 use std::collections::BTreeSet;
 
 fn scope(networks: &[NetworkId]) -> Scope {
@@ -263,6 +265,32 @@ fn from_internal_networks_no_name_leaves_the_host() {
     let of_host = Scope::of_host([BLUE].into_iter());
     assert_eq!(brief(&of_host, "example.com.", RecordType::A), "Refused", "anybody may ask there");
     assert_eq!(brief(&scope(&[]), "example.com.", RecordType::A), "forward");
+}
+
+#[test]
+fn under_a_policy_only_a_task_with_a_way_out_sends_names_out() {
+    let (of_web, of_db) = (Some(WorkloadId(11)), Some(WorkloadId(21)));
+    let forwards = |policy, scope: &Scope| {
+        let mut assignment = assignment();
+        assignment.networks.get_mut(&BLUE).unwrap().policy = policy;
+        let web = assignment.services.get_mut(&(BLUE, ServiceId(1))).unwrap();
+        web.allowed.to.insert("203.0.113.0/24:443".parse().unwrap());
+        let bytes = query("secret.example.com.", RecordType::A).to_vec().unwrap();
+        answer(&bytes, Transport::Udp, scope, &Zone::of(&assignment), 7) == Outcome::Forward
+    };
+    for (task, networks, expected) in [
+        (of_web, &[BLUE][..], true),
+        (of_db, &[BLUE], false),
+        (None, &[BLUE], false),
+        (of_db, &[VAULT, BLUE, GREEN], false),
+        (of_db, &[GREEN, BLUE], true),
+    ] {
+        let scope = Scope { task, ..scope(networks) };
+        assert_eq!(forwards(PolicyMode::Enforce, &scope), expected, "{scope:?}");
+        assert!(forwards(PolicyMode::Learn, &scope), "{scope:?}");
+    }
+    let own_servers = Scope { task: of_db, servers: vec![[10, 0, 1, 11].into()], ..scope(&[BLUE]) };
+    assert!(forwards(PolicyMode::Enforce, &own_servers));
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod databases;
 mod exposure;
 mod files;
 mod jobs;
+mod networks;
 pub(super) mod unnamed;
 
 use serde::Serialize;
@@ -33,6 +34,8 @@ pub(super) struct Answers {
     pub(super) mounts: Vec<pb::TaskMount>,
     /// Empty from level 9 on.
     pub(super) nodes: Vec<pb::Node>,
+    /// Empty from level 9 on.
+    pub(super) networks: Vec<pb::Network>,
 }
 
 /// One change, with all that it concerns.
@@ -70,12 +73,13 @@ impl fmt::Display for Notice {
     }
 }
 
-pub(super) fn of_cluster(Answers { services, mounts, nodes }: &Answers) -> Vec<Notice> {
+pub(super) fn of_cluster(Answers { services, mounts, nodes, networks }: &Answers) -> Vec<Notice> {
     let later = |it: Notice| Notice { change: format!("from the next 'up' on, {}", it.change), ..it };
     let defaults = changed_defaults(services, &|_, _| true).into_iter().map(later);
     of_transport(nodes)
         .into_iter()
         .chain(exposure::of_firewalls(services).filter(|_| !nodes.is_empty()))
+        .chain(networks::notices(services, networks))
         .chain(defaults)
         .chain(jobs::notice(services))
         .chain(jobs::of_single_tasks(services))

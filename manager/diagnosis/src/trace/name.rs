@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
     end::End,
-    policy::closed_name_servers,
+    policy::{closed_name_servers, shut_in},
     route::no_backend,
     verdict::{Verdict, hop},
 };
@@ -169,6 +169,9 @@ pub fn judge(
         (Expected::Here { idle: Some(why), .. }, ..) => (Code::NoBackend, why.clone()),
         (Expected::Here { .. }, ..) => {
             (Code::Stalled, format!("the resolver of {} does not know {name} yet", from.host))
+        }
+        (Expected::Outside, ..) if let Some(why) = shut_in(state, from).filter(|_| from.name_servers.is_empty()) => {
+            (Code::PolicyDenies, why)
         }
         (Expected::Outside, _, "upstream") => match closed_name_servers(state, from) {
             Some(why) => (Code::PolicyDenies, format!("on the way to the name servers of {whose}, {why}")),

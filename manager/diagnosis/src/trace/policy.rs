@@ -2,6 +2,8 @@
 
 use shoal_common::{
     NetworkId,
+    gateway::{Exit, Way, has_way_out},
+    network::Driver,
     policy::{AllowFrom, AllowTo, Allowed, ObservedFlow, PolicyMode, Rule},
     port::{ExposedPort, Protocol},
 };
@@ -93,6 +95,29 @@ pub(crate) fn open_port(state: &State, network: NetworkId, from: &End, to: &End,
     let mut ports =
         allowed.iter().flat_map(|it| &it.from).filter(|rule| rule.service == *client).filter_map(|rule| rule.port);
     ports.find(|port| port.protocol == protocol).map(|port| port.number)
+}
+
+/// Says why the resolver asks no server outside for this source, if a policy is the reason.
+pub(crate) fn shut_in(state: &State, from: &End) -> Option<String> {
+    let has_rule = rules(state, from).iter().any(|it| !it.to.is_empty());
+    let networks = || from.endpoints.iter().filter_map(|it| state.networks.get(&it.network));
+    let is_shut = |it: &Network| !has_rule && enforcing(state, it.id).is_some();
+    let way = |it: &Network| Way {
+        exit: Exit::of(it.spec.internal, matches!(it.spec.driver, Driver::Macvlan(_))),
+        families: Way::families_of(Vec::from_iter(it.subnets().map(|subnet| subnet.net)).into_iter()),
+        is_shut: is_shut(it),
+    };
+    let ways = Vec::from_iter(networks().map(way));
+    let first = networks().find(|it| !it.spec.internal).filter(|_| !has_way_out(ways.iter().copied()))?;
+    let remedy = match &from.service {
+        Some(service) => format!("allow what it connects to: shoal service update --allow-to CIDR:PORT {service}"),
+        None => "it belongs to no service, so no rule can name it".to_owned(),
+    };
+    Some(format!(
+        "{} lets {} connect to nothing outside, so only the cluster's names resolve; {remedy}",
+        first.name(),
+        from.name
+    ))
 }
 
 /// Says why the policy blocks all the servers of `--dns`, if it does. The resolver calls them from the container's
