@@ -221,6 +221,8 @@ fn enclosing(question: &Query) -> u8 {
 #[cfg(test)]
 mod early_tests;
 #[cfg(test)]
+mod slot_tests;
+#[cfg(test)]
 mod team_tests;
 #[cfg(test)]
 mod tests;

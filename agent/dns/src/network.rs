@@ -26,6 +26,7 @@ use crate::{
     labels::Labels,
 };
 
+mod slots;
 mod tasks;
 
 pub(crate) use tasks::Task;

@@ -152,6 +152,42 @@ impl Zone {
         skip: usize,
         wanted: impl Fn(&Entry) -> bool,
     ) -> Found<'z> {
+        match (self.find_slot(scope, name, skip, &wanted), self.find_name(scope, name, skip, &wanted)) {
+            // An alias hides only the slot of a service that ranks lower, so no team takes the alias of another.
+            (Some(slot), Found::Entry(alias)) if alias.rank < slot.rank => Found::Entry(alias),
+            (Some(slot), _) if slot.presence == Presence::Running => Found::Entry(slot),
+            (Some(_), _) => Found::Nothing,
+            (None, found) => found,
+        }
+    }
+
+    /// Looks up `db.1` or `db.1.blue`. `None` if the name has another form, or `db` is no service.
+    fn find_slot<'z>(
+        &'z self,
+        scope: &'z Scope,
+        name: &Labels,
+        skip: usize,
+        wanted: impl Fn(&Entry) -> bool,
+    ) -> Option<Entry<'z>> {
+        let last = name.count().checked_sub(1)?;
+        let ending_at = |at: usize, network: &'z Network| {
+            (at > skip && is_slot(name.label(at)))
+                .then(|| network.slot(name.wire(skip..at), name.label(at), scope.task))?
+        };
+        let plain = self.visible(scope).filter_map(|network| ending_at(last, network));
+        let of_name = self.visible(scope).filter(|network| *network.name == *name.label(last));
+        let all = Vec::from_iter(plain.chain(of_name.filter_map(|network| ending_at(last.checked_sub(1)?, network))));
+        let stack = all.iter().min_by_key(|entry| entry.rank)?.stack;
+        all.into_iter().filter(|entry| entry.stack == stack).min_by_key(|it| (it.rank, it.presence, !wanted(it)))
+    }
+
+    fn find_name<'z>(
+        &'z self,
+        scope: &'z Scope,
+        name: &Labels,
+        skip: usize,
+        wanted: impl Fn(&Entry) -> bool,
+    ) -> Found<'z> {
         let end = name.count();
         if skip == end {
             return Found::Nothing;
@@ -213,9 +249,16 @@ impl Zone {
 fn has_our_shape(name: &Labels, skip: usize, end: usize) -> bool {
     let count = end - skip;
     let last = name.label(end - 1);
-    let numeric = |s: &[u8]| !s.is_empty() && s.iter().all(u8::is_ascii_digit);
     count == 1
         || (count == 2 && name.label(skip) == TASKS.as_bytes())
-        || numeric(last)
-        || (count == 2 && last.strip_prefix(b"node-").is_some_and(numeric))
+        || is_numeric(last)
+        || (count == 2 && is_slot(last))
+}
+
+fn is_slot(label: &[u8]) -> bool {
+    is_numeric(label.strip_prefix(b"node-").unwrap_or(label))
+}
+
+fn is_numeric(label: &[u8]) -> bool {
+    !label.is_empty() && label.iter().all(u8::is_ascii_digit)
 }

@@ -25,7 +25,7 @@ fn members_find_each_other_before_they_are_healthy_and_their_vip_waits() -> anyh
             lab.shoal("m1", line.split(' ').chain(["--health-cmd", &check, "page", "serve"]))?.success()?;
         }
         let get = |name: &str| shoal(lab, &format!("exec client timeout 3 wget -qO- {name}"));
-        for name in ["early-1", "early.2", "tasks.early"] {
+        for name in ["early-1", "early.2", "tasks.early", "late.1"] {
             eventually(&format!("{name} answers"), SETTLE_TIMEOUT, || get(name))?;
         }
         for name in ["early", "late-1", "tasks.late"] {

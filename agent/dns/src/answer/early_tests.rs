@@ -34,7 +34,6 @@ fn finds(name: &str, early: bool, keeps_name: bool) -> bool {
 #[test]
 fn all_names_but_a_vip_lead_to_a_task_that_resolves_early() {
     for name in [
-        "web.3",
         "web-3",
         "web-3.blue",
         "tasks.web",

@@ -138,7 +138,7 @@ fn every_name_has_its_answer() {
         ("tasks.idle.", A, "NODATA"),
         ("gone.", A, "NODATA"),
         ("tasks.gone.", A, "NODATA"),
-        ("web.3.", A, "NODATA"),
+        ("web-3.", A, "NODATA"),
         // Unknown, but of the form of a cluster name: not forwarded.
         ("nope.", A, "NXDomain"),
         ("nope.", TXT, "NXDomain"),
@@ -228,10 +228,10 @@ fn a_network_that_lacks_the_type_does_not_hide_one_that_has_it() {
 #[test]
 fn a_container_finds_itself_before_it_serves_and_others_do_not_find_it() {
     let itself = Scope { task: Some(STARTING), networks: vec![BLUE], servers: vec![], only_ours: false };
-    assert_eq!(brief(&itself, "web.3.", RecordType::A), "10.0.1.13");
+    assert_eq!(brief(&itself, "web-3.", RecordType::A), "10.0.1.13");
     assert_eq!(brief(&itself, "tasks.web.", RecordType::A), "10.0.1.11 10.0.1.12");
     let other = Scope { task: Some(WorkloadId(11)), networks: vec![BLUE], servers: vec![], only_ours: false };
-    assert_eq!(brief(&other, "web.3.", RecordType::A), "NODATA");
+    assert_eq!(brief(&other, "web-3.", RecordType::A), "NODATA");
 }
 
 #[test]
