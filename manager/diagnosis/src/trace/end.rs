@@ -7,6 +7,11 @@ use shoal_common::{
 use shoal_state::{Container, Object, Rejection, Rights, State, Task};
 use std::{fmt, net::IpAddr};
 
+/// `db` and `1` of `db.1`. `None` unless the name ends in a slot.
+pub(super) fn split_slot(name: &str) -> Option<(&str, &str)> {
+    name.rsplit_once('.').filter(|(_, slot)| slot.strip_prefix("node-").unwrap_or(slot).parse::<u64>().is_ok())
+}
+
 /// A task, a container or a host.
 #[derive(Debug, Clone)]
 pub struct End {

@@ -6,7 +6,7 @@ use shoal_state::{Object, Rights, Service, State, Task};
 use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
-    end::End,
+    end::{End, split_slot},
     policy::{closed_name_servers, shut_in},
     route::no_backend,
     verdict::{Verdict, hop},
@@ -70,18 +70,25 @@ pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Ex
     };
     let shares = |service: &&Service| service.networks().iter().any(|network| own.contains(network));
     let wanted = name.strip_prefix("tasks.").unwrap_or(name);
-    let is_called = |service: &&Service| names(service).any(|it| it == wanted);
     let visible = || state.services.values().filter(|service| rights.sees(*service));
-    let mut services: Vec<&Service> = state.services.values().filter(is_called).filter(|it| rights.sees(*it)).collect();
     // As in the resolver, the source's own stack comes first, and then what is root's.
     let own_stack = from.owner(state).map(|owner| &owner.stack);
-    services.sort_by_key(|it| {
+    let rank = |it: &Service| {
         (
             own_stack.is_none() || it.owner.as_ref().map(|it| &it.stack) != own_stack,
             Owner::team(it.owner.as_ref()).is_some(),
         )
-    });
-    if let Some(service) = services.iter().copied().find(shares) {
+    };
+    let called = |name: &str| {
+        let mut services = Vec::from_iter(visible().filter(|service| names(service).any(|it| it == name)));
+        services.sort_by_key(|it| (!shares(it), rank(it), it.spec.name.as_str() != name));
+        services
+    };
+    let services = called(wanted);
+    let (of_task, slot) =
+        split_slot(name).map_or((None, ""), |(service, slot)| (called(service).first().copied(), slot));
+    let is_hidden = |alias: &&Service| of_task.is_some_and(|it| shares(&it) && rank(it) <= rank(alias));
+    if let Some(service) = services.iter().copied().find(shares).filter(|it| !is_hidden(it)) {
         let vips = service.vips.iter().filter(|(network, _)| own.contains(network) && wanted == name);
         let mut addresses: Vec<IpAddr> =
             vips.flat_map(|(_, vip)| [vip.v4.map(IpAddr::from), vip.v6.map(IpAddr::from)]).flatten().collect();
@@ -98,11 +105,10 @@ pub fn expected(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Ex
             idle: serving().next().is_none().then(|| no_backend(state, service)),
         };
     }
-    let of_task =
-        name.split_once('.').and_then(|(service, _)| state.find_service(service)).filter(|it| rights.sees(*it));
     let tasks = of_task.into_iter().flat_map(|service| state.tasks_of_service(service.id));
-    let tasks =
-        tasks.filter(|task| task.is_live() && task.name() == name).map(|task| (&task.endpoints, is_named(state, task)));
+    let tasks = tasks
+        .filter(|task| task.is_live() && task.slot.to_string() == slot)
+        .map(|task| (&task.endpoints, is_named(state, task)));
     let containers =
         || state.containers.values().filter(|it| it.spec.name.as_str() == name && rights.sees(Object::Named(name)));
     if let Some(owner) = containers().find_map(|it| state.containers.get(&it.spec.networking.shared()?)) {
@@ -184,4 +190,25 @@ pub fn judge(
     };
     let object = if let Expected::Here { object, .. } = expected { object } else { "" };
     Err(Verdict::broken(hop, code, message).about(object))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{cluster, create, spec, start};
+    use shoal_common::{service::Mode, task::Slot, user::Principal};
+
+    #[test]
+    fn a_slot_is_expected_under_each_name_of_its_service() {
+        let (mut state, mut web) = (cluster(), spec(Mode::Replicated { replicas: 2 }));
+        web.networks[0].aliases = ["www", "www.2", "www.example.com"].map(|it| it.parse().unwrap()).into();
+        let web = create(&mut state, web);
+        let [one, two] = [1, 2].map(|slot| start(&mut state, web, Slot::Replica(slot), 1));
+        let from = End::of_task(&state, &state.tasks[&one]).unwrap();
+        for name in ["web.2", "www.2", "www.example.com.2"] {
+            let found = expected(&state, state.rights(Principal::Root), &from, name);
+            let Expected::Here { addresses, .. } = found else { panic!("{name}: {found:?}") };
+            assert_eq!(addresses, Vec::from_iter(state.tasks[&two].endpoints[0].addresses()), "{name}");
+        }
+    }
 }

@@ -17,7 +17,7 @@ use std::{collections::BTreeSet, net::IpAddr};
 
 use super::{
     destination::Destination,
-    end::End,
+    end::{End, split_slot},
     policy::{self, PolicyDecision},
     verdict::{Verdict, hop},
 };
@@ -115,11 +115,13 @@ pub fn through_own_host(
 /// Returns the addresses of a service on a network where the host of the source has an address too: the VIP, or those of its
 /// tasks. The host's own resolver does not know the name.
 pub fn through_host_access(state: &State, rights: Rights<'_>, from: &End, name: &str) -> Option<Vec<IpAddr>> {
+    let (name, slot) = split_slot(name).map_or((name, None), |(service, slot)| (service, Some(slot)));
     let service = state.find_service(name).filter(|it| from.namespace.is_none() && rights.sees(*it))?;
     let network =
         from.networks(state).into_iter().find(|id| service.spec.networks.iter().any(|it| it.network == *id))?;
-    let tasks = state.tasks_of_service(service.id).filter(|it| state.leads_clients_to(it)).flat_map(|it| &it.endpoints);
-    let addresses: Vec<IpAddr> = match service.vips.get(&network) {
+    let is_meant = |it: &&Task| slot.map_or(state.leads_clients_to(it), |n| it.is_live() && it.slot.to_string() == n);
+    let tasks = state.tasks_of_service(service.id).filter(is_meant).flat_map(|it| &it.endpoints);
+    let addresses: Vec<IpAddr> = match service.vips.get(&network).filter(|_| slot.is_none()) {
         Some(vip) => vip.v4.into_iter().map(IpAddr::V4).collect(),
         None => tasks.filter(|it| it.network == network).filter_map(|it| it.v4.map(IpAddr::V4)).collect(),
     };
