@@ -28,8 +28,15 @@ pub(super) async fn run(daemon: &Connection, a: &Logs) -> Result<(), Failure> {
     print(stream, &a.lines, note_waiting(&client, &a.service)).await
 }
 
-/// Prints the lines of several services in the order of time.
+/// Prints the lines of several services in the order of time. A name may also be that of a slot.
 pub(super) async fn of_services(daemon: &Connection, services: Vec<String>, lines: &Lines) -> Result<(), Failure> {
+    let each = |service: &String| Logs { lines: lines.clone(), sidecar: String::new(), service: service.clone() };
+    let all = Vec::from_iter(services.iter().map(each));
+    let separately = || try_join_all(all.iter().map(|it| run(daemon, it)));
+    // A call takes a slot only alone.
+    if services.iter().any(|name| name.contains('.')) {
+        return separately().await.map(drop);
+    }
     let client = daemon.client().await?;
     match client.control().service_logs(pb::ServiceLogsRequest { services: services.clone(), ..request(lines) }).await {
         Ok(stream) => {
@@ -37,11 +44,7 @@ pub(super) async fn of_services(daemon: &Connection, services: Vec<String>, line
             print(stream.into_inner(), lines, explain.map(drop)).await
         }
         // The services have too many tasks for one call.
-        Err(status) if status.code() == Code::ResourceExhausted => {
-            let each = |service| Logs { lines: lines.clone(), sidecar: String::new(), service };
-            let all = Vec::from_iter(services.into_iter().map(each));
-            try_join_all(all.iter().map(|it| run(daemon, it))).await.map(drop)
-        }
+        Err(status) if status.code() == Code::ResourceExhausted => separately().await.map(drop),
         Err(status) => Err(status.into()),
     }
 }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use super::container::{self, in_container, one};
 use crate::{
-    command::stack::service_here,
+    command::stack::{service_here, split_slot},
     connection::Connection,
     failure::{Exit, Failure},
 };
@@ -73,7 +73,7 @@ fn asked(verb: &Container) -> Option<(&'static str, &str)> {
 
 async fn look_up(client: &Client, verb: &str, name: &str) -> Option<String> {
     let Ok(found) = services::one(client, name).await else {
-        services::one(client, &service_here(name)?).await.ok()?;
+        services::one(client, &service_here(split_slot(name).map_or(name, |(key, _)| key))?).await.ok()?;
         return Some(advice(verb, Service::Here(name)));
     };
     // `exec` takes the full name of a service, so it has failed for another reason.

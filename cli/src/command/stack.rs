@@ -18,7 +18,7 @@ mod up;
 
 pub(super) use compose::run as compose;
 pub(super) use files::findings;
-pub(super) use find::service_here;
+pub(super) use find::{service_here, split_slot};
 use shoal_client::{Client, projects::services};
 use shoal_flags::args::stack::{Deploy, One, Ps, Stack, Wanted};
 use shoal_proto::pb;

@@ -99,6 +99,25 @@ fn a_project_is_run_with_the_commands_of_compose() -> anyhow::Result<()> {
         says(&tunnel, &Vec::from_iter(digest.split_whitespace()).join(" "))?;
         run("shoal audit | grep ForwardPort | grep 'port 81'")?.success()?;
 
+        for slot in [1, 2] {
+            run(&format!("echo {slot} >../slot && shoal compose cp ../slot web.{slot}:/www/slot"))?.success()?;
+        }
+        says("shoal compose exec db sh -c 'wget -qO- web.1/slot; wget -qO- web.2/slot'", "1 2")?;
+        says("shoal compose exec web.2 cat /www/slot", "2")?;
+        says("shoal compose ps --format '{{.Name}}' web.2", "shop_web.2")?;
+        run("shoal compose stop web.2")?.failure(2)?;
+        run("shoal trace shop_db web.2:80")?.success()?;
+        // The tunnel is asked all through the restart of its slot.
+        let fetch = "curl -fsS --retry 30 --retry-delay 1 --retry-all-errors 127.0.0.1:7082/slot";
+        for (name, slot) in [("web.2", 2), ("web", 1)] {
+            let restart = format!("rm -f ../done; (shoal compose restart web.{slot} >&2; touch ../done) &");
+            let ask = format!("until [ -e ../done ]; do {fetch}; sleep 0.1; done; {fetch}");
+            let tunnel =
+                format!("{{ shoal port-forward {name} 7082:80 >&2 & p=$!; {fetch}; {restart} {ask}; kill $p; }}");
+            says(&format!("{tunnel} | sort -u"), &slot.to_string())?;
+            says(&format!("shoal compose logs --no-log-prefix web.{slot}"), "started started")?;
+        }
+
         says("shoal compose stop >&2 && shoal compose ps --services", "agent")?;
         says("shoal compose --profile ops stop >&2 && shoal compose ps -q", "")?;
         ensure!(run(client)?.success().is_err());

@@ -5,7 +5,7 @@ use std::num::NonZeroU16;
 
 #[derive(Debug, Args)]
 pub struct PortForward {
-    /// A service; in the directory of a Compose project, also its key in the file
+    /// A service, or one of its slots, such as db.2; in the directory of a Compose project, also by its key in the file
     pub service: String,
     /// The task's TCP port, and the port on this machine's loopback (default: the same; 0: any free one)
     #[arg(value_name = "[LOCAL:]PORT", value_parser = ports)]

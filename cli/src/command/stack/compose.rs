@@ -29,7 +29,7 @@ use crate::{
     out,
 };
 use life::Also;
-use project::Project;
+use project::{Project, Slots};
 
 pub(in crate::command) async fn run(
     daemon: &Connection,
@@ -50,15 +50,15 @@ pub(in crate::command) async fn run(
         Verb::Stop(a) => life::stop(&project().await?, &a.keys).await,
         Verb::Start(a) => life::start(&project().await?, &a.keys, Also::Ended).await,
         Verb::Restart(a) => {
-            let also = Also::All { grace: a.timeout.map(Duration::from_secs) };
-            life::start(&project().await?, &a.services.keys, also).await
+            life::restart(&project().await?, &a.services.keys, a.timeout.map(Duration::from_secs)).await
         }
         Verb::Ps(a) => ps::print(&project().await?, &a).await,
         Verb::Cp(a) => copy(daemon, &project().await?, &a).await,
         Verb::Logs(mut a) => {
             a.lines.raw |= a.no_log_prefix;
             a.lines.merges_streams = true;
-            logs::of_services(daemon, project().await?.services(&a.services.keys)?, &a.lines).await
+            let names = project().await?.slots(&a.services.keys)?.into_iter().flat_map(Slots::names);
+            logs::of_services(daemon, names.collect(), &a.lines).await
         }
     }
     .map(|()| ExitCode::SUCCESS)
@@ -106,7 +106,7 @@ async fn copy(daemon: &Connection, project: &Project, a: &Cp) -> Result<(), Fail
         _ => return Err(Failure::usage("exactly one of SOURCE and DESTINATION has to be SERVICE:PATH")),
     };
     let containers = match project.containers(key, a.index).await {
-        Err(why) if why.exit == Exit::Conflict && a.index.is_none() => {
+        Err(why) if why.exit == Exit::Conflict && a.index.is_none() && project.split(key).1.is_none() => {
             let line = copy_by_one_off(key, if is_source { path } else { &a.source }, is_source);
             let advice = "start it, or reach its named volumes and directories with tar in a new container";
             return Err(Failure { message: format!("no task of {key} runs: {advice}:\n    {line}"), ..why });

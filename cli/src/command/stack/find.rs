@@ -93,3 +93,9 @@ pub(in crate::command) fn service_here(key: &str) -> Option<String> {
     let (_, stack) = project(&Project::default()).ok()?.named().ok()?;
     Some(shoal_compose::service_name(&stack.name, key))
 }
+
+/// `db` and `1` of `db.1`. `None` unless the name ends in a slot.
+pub(in crate::command) fn split_slot(name: &str) -> Option<(&str, &str)> {
+    name.rsplit_once('.')
+        .filter(|(_, slot)| slot.strip_prefix("node-").unwrap_or(slot).parse::<u64>().is_ok_and(|n| n > 0))
+}

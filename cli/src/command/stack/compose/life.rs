@@ -170,6 +170,29 @@ pub(super) async fn start(project: &Project, keys: &[String], also: Also) -> Res
     report_all(in_order(project, specs, false, start).await)
 }
 
+/// Restarts the services that the words name, and then the slots.
+pub(super) async fn restart(project: &Project, words: &[String], grace: Option<Duration>) -> Result<(), Failure> {
+    let (client, asked) = (&project.client, project.slots(words)?);
+    let keys = Vec::from_iter(words.iter().filter(|word| project.split(word).1.is_none()).cloned());
+    if asked.is_empty() || words.is_empty() || !keys.is_empty() {
+        start(project, &keys, Also::All { grace }).await?;
+    }
+    for (service, slot) in asked.iter().flat_map(|it| it.named.iter().map(|slot| (&it.service, slot))) {
+        let spec = services::one(client, service).await?.spec.unwrap_or_default();
+        let (spec, mut tasks) = (ServiceSpec::<String>::try_from(spec)?, tasks(client, service, "").await?);
+        tasks.retain(|task| task.name == *slot);
+        if spec.job.is_some() || spec.is_stopped() || restart::in_order(tasks.clone()).is_empty() {
+            return Err(Failure::new(
+                Exit::Conflict,
+                format!("{slot} has no server to restart: see 'shoal compose ps'"),
+            ));
+        }
+        restart_each(client, &spec, tasks, grace).await?;
+        out::line(format!("task {slot} restarted"))?;
+    }
+    Ok(())
+}
+
 /// Whether the service has something that `up` takes from the project's files.
 fn has_files(project: &Project, spec: &pb::ServiceSpec) -> bool {
     let is_sent = |mount: &pb::Mount| mount.r#type == "sent" || SENT_FILES.is_set(&mount.volume_labels);
@@ -215,10 +238,7 @@ async fn start_one(client: &Client, spec: &pb::ServiceSpec, also: Also) -> Resul
     let (typed, before) = (ServiceSpec::<String>::try_from(spec.clone())?, tasks(client, &spec.name, "").await?);
     match also {
         Also::All { grace } if !typed.is_stopped() && before.iter().any(restart::has_process) => {
-            let stop = grace.unwrap_or(typed.container.stop_grace);
-            let timeout = stop.saturating_add(typed.update.long_grace()).saturating_add(RESTART_MARGIN);
-            let times = restart::Times { grace, timeout, monitor: typed.update.monitor };
-            restart_each(client, &spec.name, before, times).await?;
+            restart_each(client, &typed, before, grace).await?;
         }
         Also::All { .. } | Also::Ended | Also::EndedServers => give_tasks(client, &typed, &before).await?,
     }
@@ -229,10 +249,13 @@ async fn start_one(client: &Client, spec: &pb::ServiceSpec, also: Also) -> Resul
 /// Stops at the first task that does not come back, so that the others keep serving.
 async fn restart_each(
     client: &Client,
-    service: &str,
+    spec: &ServiceSpec<String>,
     tasks: Vec<pb::Task>,
-    times: restart::Times,
+    grace: Option<Duration>,
 ) -> Result<(), Failure> {
+    let stop = grace.unwrap_or(spec.container.stop_grace);
+    let timeout = stop.saturating_add(spec.update.long_grace()).saturating_add(RESTART_MARGIN);
+    let (service, times) = (&spec.name, restart::Times { grace, timeout, monitor: spec.update.monitor });
     let too_old = |status: Status| match status.code() == Code::Unimplemented
         || status.message().contains("feature level")
     {

@@ -26,6 +26,24 @@ pub(super) struct Project {
     pub(super) deployed: Option<BTreeSet<String>>,
 }
 
+/// Some or all slots of a service.
+pub(super) struct Slots {
+    pub(super) service: String,
+    /// Such as `shop_db.1`. Empty: all.
+    pub(super) named: BTreeSet<String>,
+}
+
+impl Slots {
+    pub(super) fn has(&self, task: &pb::Task) -> bool {
+        self.named.is_empty() || self.named.contains(&task.name)
+    }
+
+    /// The names of the slots, or that of the service.
+    pub(super) fn names(self) -> Vec<String> {
+        if self.named.is_empty() { vec![self.service] } else { self.named.into_iter().collect() }
+    }
+}
+
 impl Project {
     pub(super) async fn open(daemon: &Connection, flags: &stack::Project) -> Result<Self, Failure> {
         let (name, file, keys) = match (find::project(flags), &flags.project_name) {
@@ -53,12 +71,38 @@ impl Project {
         key.or_else(|| service.strip_prefix(self.name.as_str())?.strip_prefix('_')).unwrap_or(service)
     }
 
+    /// The key and the slot of `db.1`. A word that is a key of the file has no slot.
+    pub(super) fn split<'w>(&self, word: &'w str) -> (&'w str, Option<&'w str>) {
+        let is_key = |key: &str| self.keys.iter().any(|it| it == key);
+        let is_deployed = |key| self.deployed.iter().any(|all| all.contains(&service_name(self.name.as_str(), key)));
+        let slot = find::split_slot(word).filter(|(key, _)| !is_key(word) && (is_key(key) || is_deployed(key)));
+        slot.map_or((word, None), |(key, slot)| (key, Some(slot)))
+    }
+
+    /// Like [`Self::services`], but a word may be `KEY.SLOT`.
+    pub(super) fn slots(&self, words: &[String]) -> Result<Vec<Slots>, Failure> {
+        let words = Vec::from_iter(words.iter().map(|word| self.split(word)));
+        let services = self.services(&Vec::from_iter(words.iter().map(|(key, _)| (*key).to_owned())))?;
+        let with_slots = |service: String| {
+            let own = words.iter().filter(|(key, _)| service_name(self.name.as_str(), key) == service);
+            let named: Option<_> = own.map(|(_, slot)| slot.map(|slot| format!("{service}.{slot}"))).collect();
+            Slots { named: named.unwrap_or_default(), service }
+        };
+        Ok(services.into_iter().map(with_slots).collect())
+    }
+
     /// The deployed services with these keys, or all if there are no keys. Each comes after those that it depends on.
     pub(super) fn services(&self, keys: &[String]) -> Result<Vec<String>, Failure> {
         let mut names = self.deployed.clone().unwrap_or_default();
         let name = |key: &String| service_name(self.name.as_str(), key);
-        if let Some(key) = keys.iter().find(|key| !names.contains(&name(key)) && !self.keys.contains(key)) {
-            return Err(Failure::new(Exit::NotFound, format!("the project {} has no service {key}", self.name)));
+        let is_unknown = |key: &&String| !names.contains(&name(key)) && !self.keys.contains(key);
+        if let Some(key) = keys.iter().find(|key| is_unknown(key) || self.split(key).1.is_some()) {
+            return Err(match self.split(key) {
+                (service, Some(_)) => {
+                    Failure::usage(format!("this command acts on all slots: name {service}, not {key}"))
+                }
+                (_, None) => Failure::new(Exit::NotFound, format!("the project {} has no service {key}", self.name)),
+            });
         }
         names.retain(|it| keys.is_empty() || keys.iter().any(|key| name(key) == *it));
         let services = self.file.iter().flat_map(|stack| &stack.project.services);
@@ -113,8 +157,8 @@ impl Project {
     /// The ids of the service's containers, or that of one replica. There is at least one, and those that serve come first.
     pub(super) async fn containers(&self, key: &str, index: Option<u32>) -> Result<Vec<String>, Failure> {
         let mut all = Vec::new();
-        for service in self.services(&[key.to_owned()])? {
-            all.extend(tasks(&self.client, &service, "").await?);
+        for slots in self.slots(&[key.to_owned()])? {
+            all.extend(tasks(&self.client, &slots.service, "").await?.into_iter().filter(|task| slots.has(task)));
         }
         all.retain(|task| task.runs() && index.is_none_or(|it| row(task, 0).slot == it.to_string()));
         all.sort_by_cached_key(|task| (!task.serves(), row(task, 0).order));

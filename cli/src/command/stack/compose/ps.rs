@@ -32,11 +32,13 @@ struct Row {
 }
 
 pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
-    let (names, mut rows) = (project.services(&a.services.keys)?, Vec::new());
+    let (asked, mut rows) = (project.slots(&a.services.keys)?, Vec::new());
+    let names = Vec::from_iter(asked.iter().map(|it| it.service.clone()));
     let found = services::named(&project.client, &names).await?;
     let is_table = !a.only_keys && !a.listing.quiet && a.listing.format.is_none();
-    for (name, service) in names.iter().zip(&found) {
+    for (asked, service) in asked.iter().zip(&found) {
         let (mut tasks, mut seen) = (slots::tasks(&project.client, service).await?, BTreeSet::new());
+        tasks.retain(|task| asked.has(task));
         tasks.sort_by_key(|task| Reverse(task.id));
         for task in tasks {
             let row = shoal_docker::task::row(&task, now().0);
@@ -67,7 +69,7 @@ pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
                 id: row.id,
                 name: row.name,
                 project: project.name.to_string(),
-                service: project.key(name).to_owned(),
+                service: project.key(&asked.service).to_owned(),
                 image: row.image,
                 node: row.node,
                 state,
