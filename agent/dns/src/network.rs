@@ -105,6 +105,8 @@ pub(crate) struct Entry<'z> {
 pub(crate) enum Presence {
     #[default]
     Running,
+    /// An endpoint on a silent host. It may still run, so it answers if nothing else does.
+    Silent,
     /// A service or a task that does not serve. It keeps its name, because a program may resolve that only at its start.
     Idle,
     /// A standalone container that does not run. It only keeps other stacks from the name.
@@ -279,7 +281,9 @@ impl Network {
     }
 
     fn presence(&self, of: OwnerId, asks: Option<WorkloadId>) -> Presence {
+        let is_silent = |id| self.endpoints.get(&id).is_some_and(|row| row.keeps_name && !row.is_named());
         match of {
+            OwnerId::Endpoint(id) if asks != Some(id) && is_silent(id) => Presence::Silent,
             _ if self.runs(of, asks) => Presence::Running,
             OwnerId::Endpoint(id) if self.endpoints.get(&id).is_some_and(|row| row.service.is_none()) => {
                 Presence::Stopped

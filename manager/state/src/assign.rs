@@ -12,7 +12,7 @@ use shoal_common::{
     mesh::{MeshBackend, MeshPeer},
     name::Labels,
     network::Driver,
-    node::NodeDescription,
+    node::{Liveness, NodeDescription},
     policy::{Allowed, PolicyMode},
     service::{ContainerSpec, Device, EndpointMode, ServiceSpec, Sidecar},
     setting::RESOLVE_SELF,
@@ -192,6 +192,11 @@ fn host_endpoint(state: &State, network: NetworkId, node: &Node) -> Option<Endpo
     })
 }
 
+/// Whether the names of the host's guests and standalone containers lead there only if they have no other address.
+fn is_silent(state: &State, node: &Node) -> bool {
+    state.level >= Level::V0_5 && node.liveness == Liveness::Down
+}
+
 /// The names and the ID of a guest are only aliases, so that they never hide a container or a service of Shoal.
 fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
     let on = state.nodes.get(&guest.node)?;
@@ -205,9 +210,9 @@ fn guest_endpoint(state: &State, guest: &Guest) -> Option<EndpointAssignment> {
         service: None,
         task_name: format!("guest-{}", guest.id.0),
         aliases: spec.attachment.aliases.iter().map(Name::to_string).chain([id]).collect(),
-        serving: true,
+        serving: !is_silent(state, on),
         early: false,
-        keeps_name: false,
+        keeps_name: is_silent(state, on),
         is_host: false,
         may_filter: state.level >= migration::PROBES_PATHS,
         owner: None,
@@ -255,9 +260,9 @@ fn container_endpoint(state: &State, network: NetworkId, container: &Container) 
         service: None,
         task_name: container.spec.name.to_string(),
         aliases: aliases.collect(),
-        serving: container.is_serving(),
+        serving: container.is_serving() && !is_silent(state, on),
         early: false,
-        keeps_name: false,
+        keeps_name: container.is_serving() && is_silent(state, on),
         is_host: false,
         // The containers of a pod may set up a firewall in its network stack.
         may_filter: state.level >= migration::PROBES_PATHS

@@ -376,6 +376,9 @@ impl State {
             let own = self.endpoints_of_host(id).map(|it| (it.network, EndpointAssignment::key_of_host(id)));
             stale.endpoints.extend(on_it().chain(own));
         }
+        if old.map(|n| n.liveness) != new.map(|n| n.liveness) {
+            stale.endpoints.extend(on_it());
+        }
         // The node's underlay limits the MTU of its networks.
         let mtu = |node: Option<&Node>| node.map(|n| n.description.underlay_mtu);
         if mtu(old) != mtu(new) {

@@ -75,6 +75,23 @@ fn a_stopped_container_hides_nothing_of_its_own_stack_and_passes_no_name_to_anot
 }
 
 #[test]
+fn a_name_leads_to_a_silent_host_only_if_it_has_no_other_address() {
+    let mut all = teams();
+    [110, 111].into_iter().for_each(|id| run(&mut all, id, None, BLUE, "app"));
+    for (id, found) in [(110, "10.0.1.111"), (111, "10.0.1.110 10.0.1.111")] {
+        let row = EndpointAssignment::clone(&all.endpoints[&BLUE][&WorkloadId(id)]);
+        put(&mut all, id, EndpointAssignment { serving: false, keeps_name: true, ..row });
+        for name in ["app", "app.blue", "app.shoal.mesos"] {
+            let answer = ask(&all, 101, name, RecordType::A);
+            let mut addresses = Vec::from_iter(answer.split(' '));
+            addresses.sort_unstable();
+            assert_eq!(addresses.join(" "), found, "{name}");
+        }
+        assert_eq!(ask(&all, 101, "c110", RecordType::A), "10.0.1.110");
+    }
+}
+
+#[test]
 fn a_service_without_tasks_keeps_its_own_name_and_leaves_a_shared_one() {
     let mut all = assignment();
     all.services.get_mut(&(BLUE, ServiceId(3))).unwrap().aliases = vec!["www".parse().unwrap()];

@@ -1,7 +1,7 @@
 //! Containers of other runtimes.
 
 use shoal_common::{
-    NetworkId, NodeId, WorkloadId,
+    Level, NetworkId, NodeId, WorkloadId,
     container::{Attachment, PortSpec},
     guest::{GuestSpec, Wiring},
     network::NetworkSpec,
@@ -113,6 +113,27 @@ fn a_guest_is_an_endpoint_like_any_other() {
     w.apply(Command::SetLiveness { nodes: vec![(NodeId(2), Liveness::Down)] }).unwrap();
     w.apply(Command::RemoveNode { node: NodeId(2), force: false }).unwrap();
     assert!(w.state.guests.is_empty());
+}
+
+#[test]
+fn a_guest_of_a_silent_host_keeps_its_address_and_does_not_serve() {
+    let mut w = World::at(Level(8));
+    let blue = blue(&mut w);
+    let [id, _] =
+        [2, 3].map(|node| taken(&mut w, node, guest(&format!("c{node}"), "eth0", "boot", Attachment::to(blue))));
+    let seen = |w: &World| {
+        let row = &assignment(&w.state, NodeId(3)).unwrap().endpoints[&blue][&id];
+        (row.serving, row.keeps_name)
+    };
+    let set = |w: &mut World, to| w.apply(Command::SetLiveness { nodes: vec![(NodeId(2), to)] }).unwrap();
+    set(&mut w, Liveness::Down);
+    assert_eq!(seen(&w), (true, false), "a host of 0.4 may read the row");
+    w.upgrade();
+    assert_eq!(seen(&w), (false, true));
+    set(&mut w, Liveness::Ready);
+    assert_eq!(seen(&w), (true, false));
+    set(&mut w, Liveness::Down);
+    assert_eq!(seen(&w), (false, true));
 }
 
 #[test]
