@@ -91,6 +91,7 @@ fn wish(input: &Fields<'_>, netns: String) -> Result<Wish, Invalid> {
         ports: ports(input, "port_mappings")?,
         only_addresses: false,
         after: None,
+        is_only_try: false,
     };
     options.refuse_unread(&[])?;
     input.refuse_unread(&["container_hostname", "dns_servers"]).map(|()| wish)

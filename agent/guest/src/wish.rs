@@ -26,4 +26,6 @@ pub struct Wish {
     pub only_addresses: bool,
     /// A link of the same container that the runtime is adding at the same time, and that should come first.
     pub after: Option<LinkName>,
+    /// Whether the runtime fails the container at any error, even one that asks it to try again.
+    pub is_only_try: bool,
 }

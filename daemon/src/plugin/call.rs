@@ -23,36 +23,45 @@ const RETRY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct CallError {
     pub(super) why: String,
-    /// Whether the same request may succeed later.
-    pub(super) is_transient: bool,
+    pub(super) kind: ErrorKind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ErrorKind {
+    /// The same request may succeed later.
+    Transient,
+    /// Something else has the port or the address.
+    Taken,
+    Refused,
 }
 
 impl From<shoal_client::Error> for CallError {
     fn from(failure: shoal_client::Error) -> Self {
-        Self { why: failure.to_string(), is_transient: true }
+        Self { why: failure.to_string(), kind: ErrorKind::Transient }
     }
 }
 
 impl From<Status> for CallError {
     fn from(status: Status) -> Self {
         // A broken connection shows as various codes, so only these count as a final refusal.
-        let is_refusal = matches!(
-            status.code(),
-            Code::InvalidArgument | Code::NotFound | Code::AlreadyExists | Code::FailedPrecondition | Code::OutOfRange
-        );
-        Self { why: status.message().to_owned(), is_transient: !is_refusal }
+        let kind = match status.code() {
+            Code::AlreadyExists => ErrorKind::Taken,
+            Code::InvalidArgument | Code::NotFound | Code::FailedPrecondition | Code::OutOfRange => ErrorKind::Refused,
+            _ => ErrorKind::Transient,
+        };
+        Self { why: status.message().to_owned(), kind }
     }
 }
 
 impl From<Invalid> for CallError {
     fn from(invalid: Invalid) -> Self {
-        Self { why: format!("the answer of Shoal's daemon cannot be read: {invalid}"), is_transient: false }
+        Self { why: format!("the answer of Shoal's daemon cannot be read: {invalid}"), kind: ErrorKind::Refused }
     }
 }
 
 impl From<io::Error> for CallError {
     fn from(error: io::Error) -> Self {
-        Self { why: error.to_string(), is_transient: true }
+        Self { why: error.to_string(), kind: ErrorKind::Transient }
     }
 }
 
@@ -88,7 +97,7 @@ impl Daemon {
         };
         match timeout(DETACH_TIMEOUT, telling).await {
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(error)) if !error.is_transient => Err(error),
+            Ok(Err(error)) if error.kind != ErrorKind::Transient => Err(error),
             Ok(Err(_)) | Err(_) => {
                 let Ok(container) = container.parse() else { return Ok(()) };
                 Ok(Journal::beside(&self.socket).add(&GuestKey { container, link: link.clone() })?)

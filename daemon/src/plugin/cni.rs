@@ -1,23 +1,24 @@
 //! Answers runtimes that speak CNI: containerd, CRI-O, Podman 4, nerdctl, Mesos.
 
-use shoal_common::LinkName;
 use shoal_guest::cni::{self, Call, Code, Environment, Failure, Previous, Request};
 use std::{
     env,
     io::{IsTerminal as _, stdin},
     process::ExitCode,
-    time::Duration,
 };
-use tokio::time::{sleep, timeout};
 
-use super::call::{CallError, Daemon, spec};
-
-/// How long a further link of a container waits for its first one.
-const FIRST_LINK_WAIT: Duration = Duration::from_secs(2);
+use super::{
+    call::{CallError, Daemon, ErrorKind},
+    setup::connect,
+};
 
 impl From<CallError> for Failure {
     fn from(error: CallError) -> Self {
-        Failure::new(if error.is_transient { Code::TryAgainLater } else { Code::Configuration }, error.why)
+        let code = match error.kind {
+            ErrorKind::Transient => Code::TryAgainLater,
+            ErrorKind::Taken | ErrorKind::Refused => Code::Configuration,
+        };
+        Failure::new(code, error.why)
     }
 }
 
@@ -42,23 +43,11 @@ fn fail(failure: &Failure, version: cni::Version) -> ExitCode {
     super::say(&failure.json(version), ExitCode::FAILURE)
 }
 
-async fn until_attached(daemon: &Daemon, container: &str, link: &LinkName) {
-    while matches!(daemon.check(container, link).await, Ok(None)) {
-        sleep(FIRST_LINK_WAIT / 40).await;
-    }
-}
-
 /// Carries out the request, and returns the text for standard output.
 async fn answer(request: Request, daemon: &Daemon, version: cni::Version) -> Result<String, Failure> {
     let nothing = Ok(String::new());
     match request {
-        Request::Add(wish) => {
-            if let Some(first) = &wish.after {
-                // The first link may be another plugin's, so the wait has an end.
-                let _ = timeout(FIRST_LINK_WAIT, until_attached(daemon, &wish.container, first)).await;
-            }
-            Ok(cni::success(&wish, &daemon.attach(spec(&wish)).await?, version))
-        }
+        Request::Add(wish) => Ok(cni::success(&wish, &connect(daemon, &wish).await?, version)),
         Request::Del { container, link, netns: _ } => {
             daemon.detach(&container, &link).await?;
             nothing

@@ -28,7 +28,7 @@ use std::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::call::{CallError, Daemon};
+use super::call::{CallError, Daemon, ErrorKind};
 use crate::http;
 
 pub const VERB: &str = "docker-plugin";
@@ -146,7 +146,7 @@ impl Plugin {
             }
             Call::ReleaseAddress { network, address } => {
                 match timeout(RELEASE_TIMEOUT, self.release(network, address)).await {
-                    Ok(Err(error)) if !error.is_transient => return Err(error),
+                    Ok(Err(error)) if error.kind != ErrorKind::Transient => return Err(error),
                     // Other failures do no harm: an unused lease expires, and an endpoint's address is freed with the endpoint.
                     Ok(_) | Err(_) => {}
                 }
@@ -308,7 +308,7 @@ fn is_taken(port: &PortSpec) -> bool {
 }
 
 fn refused(why: String) -> CallError {
-    CallError { why, is_transient: false }
+    CallError { why, kind: ErrorKind::Refused }
 }
 
 /// An address without the length of its prefix.

@@ -9,6 +9,7 @@ pub mod docker;
 pub(crate) mod journal;
 mod netavark;
 pub(crate) mod server;
+mod setup;
 
 use std::{
     env,

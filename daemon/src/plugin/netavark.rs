@@ -3,7 +3,10 @@
 use shoal_guest::netavark::{self, Call, Request};
 use std::{env, process::ExitCode};
 
-use super::call::{CallError, Daemon, spec};
+use super::{
+    call::{CallError, Daemon},
+    setup::connect,
+};
 
 pub(super) async fn main() -> ExitCode {
     let arguments: Vec<String> = env::args().skip(1).collect();
@@ -25,7 +28,7 @@ async fn answer(arguments: &[String]) -> Result<String, String> {
     Ok(match request {
         Request::Info => netavark::info(),
         Request::Create(creation) => creation.answer(&daemon.subnets(&creation.network).await.map_err(why)?),
-        Request::Setup(wish) => netavark::success(&wish, &daemon.attach(spec(&wish)).await.map_err(why)?),
+        Request::Setup(wish) => netavark::success(&wish, &connect(&daemon, &wish).await.map_err(why)?),
         Request::Teardown { container, link, netns: _ } => {
             daemon.detach(&container, &link).await.map_err(why)?;
             String::new()

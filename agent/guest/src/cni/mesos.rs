@@ -12,6 +12,8 @@ pub(super) struct NetworkInfo<'a> {
     pub(super) ports: Vec<PortSpec>,
     /// Mesos adds all links of a container at once. The first one is to get the default route, so the others wait for it.
     pub(super) after: Option<LinkName>,
+    /// Whether Mesos has sent the request.
+    pub(super) is_present: bool,
 }
 
 pub(super) fn network_info<'a>(config: &Fields<'a>, link: &LinkName) -> Result<NetworkInfo<'a>, Invalid> {
@@ -40,7 +42,13 @@ pub(super) fn network_info<'a>(config: &Fields<'a>, link: &LinkName) -> Result<N
     let (addresses, ports) = (Addresses::read(&info.path("ip_addresses"), addresses)?, ports(&info, "port_mappings")?);
     // The name is that of the configuration.
     info.refuse_unread(&["name"])?;
-    Ok(NetworkInfo { name, addresses, ports, after: "eth0".parse().ok().filter(|first| first != link) })
+    Ok(NetworkInfo {
+        name,
+        addresses,
+        ports,
+        after: "eth0".parse().ok().filter(|first| first != link),
+        is_present: true,
+    })
 }
 
 const MESOS: &str = "org.apache.mesos";

@@ -43,6 +43,7 @@ pub(super) fn wish(environment: &Environment, config: &Fields<'_>) -> Result<Wis
         ports: if only_addresses { Vec::new() } else { [ports(&runtime, "portMappings")?, mesos.ports].concat() },
         only_addresses,
         after: mesos.after.filter(|_| !only_addresses),
+        is_only_try: mesos.is_present,
     };
     // The other fields are then for that plugin too.
     if !only_addresses {

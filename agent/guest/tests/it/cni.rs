@@ -49,6 +49,7 @@ fn plain() -> Wish {
         ports: Vec::new(),
         only_addresses: false,
         after: None,
+        is_only_try: false,
     }
 }
 
@@ -107,7 +108,7 @@ fn mesos_sends_no_version_and_reads_the_old_form() {
     let stdin = json!({"name": "blue", "type": "shoal",
         "args": {"org.apache.mesos": {"network_info": {"name": "blue", "labels": {"labels": labels}}}}});
     assert_eq!(call(&[], &stdin).version, Version::V0_1_0);
-    assert_eq!(add(&[], &stdin), Ok(Wish { names: vec!["chronos-1".parse().unwrap()], ..plain() }));
+    assert_eq!(add(&[], &stdin), Ok(Wish { names: vec!["chronos-1".parse().unwrap()], is_only_try: true, ..plain() }));
 }
 
 #[test]

@@ -51,6 +51,7 @@ fn wish() -> Wish {
         ports: [Protocol::Tcp, Protocol::Udp].map(port).into(),
         only_addresses: false,
         after: None,
+        is_only_try: false,
     }
 }
 
