@@ -268,12 +268,12 @@ fn kind(user: &pb::NetworkUser) -> &'static str {
 
 fn subnet(s: pb::Subnet) -> Subnet {
     Subnet {
+        used: s.used_in_range(),
         subnet: s.subnet,
         gateway: s.gateway,
         ip_range: s.ip_range,
         auxiliary_addresses: s.aux_addresses,
         addresses: s.addresses,
-        used: s.used,
     }
 }
 

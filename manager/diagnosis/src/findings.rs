@@ -367,7 +367,7 @@ impl Findings<'_> {
                 self.add(Code::NameShared, network.spec.driver.node(), network.name().as_str(), message);
             }
             let is_low = |pool: &&shoal_state::pool::Pool| {
-                let used = u128::from(pool.used());
+                let used = u128::from(pool.used_in_range());
                 used > 0 && used * 100 >= pool.free().saturating_add(used).saturating_mul(ADDRESSES_PERCENT)
             };
             if let Some(pool) =

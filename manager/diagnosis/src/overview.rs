@@ -200,7 +200,7 @@ fn network(
         subnets: network.subnets().map(|subnet| subnet.net.to_string()).collect(),
         encrypted: state.encrypts(network),
         internal: network.spec.internal,
-        used_addresses: network.pools.first().map_or(0, |pool| pool.used()),
+        used_addresses: network.pools.first().map_or(0, |pool| pool.used_in_range()),
         free_addresses: free.min(MAX_ADDRESSES),
         policy: network.vni.map(|_| state.policy_of(network.id).to_string()).unwrap_or_default(),
         missing: Learned::on(state, rights, network).missing().take(MAX_FAULTS).map(missing_rule).collect(),

@@ -108,6 +108,7 @@ fn subnets(network: &Network) -> Vec<pb::Subnet> {
     let subnet = |p: &Pool| pb::Subnet {
         addresses: p.total().to_string(),
         used: p.used(),
+        used_outside: p.used() - p.used_in_range(),
         is_full: p.free() == 0,
         ..p.subnet().clone().into()
     };

@@ -165,6 +165,11 @@ impl Pool {
         self.used + self.outside.len() as u64
     }
 
+    /// How many of the [`Pool::total`] addresses are in use.
+    pub fn used_in_range(&self) -> u64 {
+        self.used
+    }
+
     /// How many addresses the pool can hand out in total, including those in use.
     pub fn total(&self) -> u128 {
         let reserved = self.reserved().into_iter().filter(|ip| self.offset(*ip).is_some()).count();

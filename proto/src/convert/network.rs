@@ -61,7 +61,15 @@ impl From<Subnet> for pb::Subnet {
             addresses: String::new(),
             used: 0,
             is_full: false,
+            used_outside: 0,
         }
+    }
+}
+
+impl pb::Subnet {
+    /// How many of its `addresses` are in use.
+    pub fn used_in_range(&self) -> u64 {
+        self.used.saturating_sub(self.used_outside)
     }
 }
 

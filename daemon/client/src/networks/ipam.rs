@@ -90,7 +90,7 @@ fn by_pool(pools: &[IpNet], networks: &[pb::Network]) -> Vec<Subnet> {
             driver: spec.driver,
             node: network.node_name.clone(),
             vni: network.vni,
-            used: subnet.used,
+            used: subnet.used_in_range(),
             addresses: subnet.addresses.clone(),
         };
         rows.push((pool, net, row));
@@ -131,6 +131,15 @@ mod tests {
         let rows = Vec::from_iter(addresses.iter().map(|it| format!("{} {}", it.address, it.holder)));
         assert_eq!(rows, ["10.0.0.9 web.2", "10.0.0.10 web.1", "10.0.0.100 printer", "fd00::9 web.2", "fd00::a web.1"]);
         assert_eq!(hidden, 2);
+    }
+
+    #[test]
+    fn usage_counts_the_same_addresses_as_the_size() {
+        let mut blue = network("blue", &[("10.62.0.0/24", 5)]);
+        (blue.subnets[0].addresses, blue.subnets[0].used_outside) = ("4".into(), 4);
+        assert_eq!(Addresses::of(&blue).hidden, 5);
+        let row = by_pool(&[], &[blue]).remove(0);
+        assert_eq!((row.used, &*row.addresses), (1, "4"));
     }
 
     #[test]

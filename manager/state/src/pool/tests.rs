@@ -61,9 +61,9 @@ fn an_address_outside_of_the_range_is_taken_only_on_request() {
     for not_to_be_had in ["10.0.0.0", "10.0.0.1", "10.0.255.255", "10.1.0.2"] {
         assert!(!p.take_exactly(ip(not_to_be_had)), "{not_to_be_had}");
     }
-    assert_eq!((p.used(), p.free(), p.violation()), (1, 4, None));
+    assert_eq!((p.used(), p.used_in_range(), p.free(), p.violation()), (1, 0, 4, None));
     while p.take().is_some() {}
-    assert_eq!((p.used(), p.free()), (5, 0));
+    assert_eq!((p.used(), p.used_in_range(), p.free()), (5, 4, 0));
     assert!(p.take_exactly(ip("10.0.7.8")), "also when the range is full");
     for n in 0..4 {
         assert!(p.release(ip(&format!("10.0.9.{n}"))));
