@@ -74,7 +74,10 @@ pub enum Rejection {
     NotFound { kind: String, name: String },
     #[error("the {kind} name {name} is taken by {holder}; choose another name, or remove that one first")]
     NameTaken { kind: String, name: Name, holder: String },
-    #[error("subnet {subnet} overlaps {other} of {holder}; choose another subnet, or pass --allow-overlap to allow it")]
+    #[error(
+        "subnet {subnet} overlaps {other} of {holder}; choose another subnet, or use 'shoal network create --allow-overlap' \
+         (a file then names that network with 'external: true')"
+    )]
     SubnetOverlap { subnet: String, other: String, holder: String },
     #[error("subnet {subnet} overlaps {other}, which is on an interface of node {node}; choose another subnet")]
     UnderlayOverlap { subnet: String, other: String, node: String },

@@ -176,7 +176,8 @@ fn subnets_that_users_name_are_checked() {
     let overlap = w.apply(create(network("red", &["10.50.0.128/25"]))).unwrap_err();
     assert_eq!(
         overlap.to_string(),
-        "subnet 10.50.0.128/25 overlaps 10.50.0.0/24 of network blue; choose another subnet, or pass --allow-overlap to allow it"
+        "subnet 10.50.0.128/25 overlaps 10.50.0.0/24 of network blue; choose another subnet, or use 'shoal network create --allow-overlap' \
+         (a file then names that network with 'external: true')"
     );
     let underlay = |mut spec: shoal_common::network::NetworkSpec| {
         spec.allow_overlap = true;
