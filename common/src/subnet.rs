@@ -92,10 +92,13 @@ impl SubnetSpec {
             }
         };
         usable("gateway", gateway)?;
-        if let Some(range) = self.ip_range
-            && (!net.contains(&range) || range.trunc() != range)
-        {
-            return Err(Invalid::new("ip-range", range, format!("a subnet inside {net}")));
+        if let Some(range) = self.ip_range {
+            if !net.contains(&range) {
+                return Err(Invalid::new("ip-range", range, format!("a subnet inside {net}")));
+            }
+            if range.trunc() != range {
+                return Err(Invalid::new("ip-range", range, format!("the base address {}", range.trunc())));
+            }
         }
         let mut holders = BTreeMap::from([(gateway, "the gateway".to_owned())]);
         for (name, ip) in &self.aux {
@@ -155,6 +158,12 @@ mod tests {
     fn the_first_address_is_the_gateway_unless_said_otherwise() {
         assert_eq!(spec("10.0.1.0/24").settle().map(|s| s.gateway.to_string()), Ok("10.0.1.1".into()));
         assert_eq!(spec("fd00:9::/64").settle().map(|s| s.gateway.to_string()), Ok("fd00:9::1".into()));
+    }
+
+    #[test]
+    fn a_range_with_host_bits_is_refused_with_its_base_address() {
+        let ranged = SubnetSpec { ip_range: Some("192.168.1.5/30".parse().expect("net")), ..spec("192.168.1.0/24") };
+        assert_eq!(ranged.settle().expect_err("refused").reason, "expected the base address 192.168.1.4/30");
     }
 
     #[test]
