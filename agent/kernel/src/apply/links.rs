@@ -32,7 +32,17 @@ impl Run<'_> {
             .parse()
             .expect("a prefix of 4 bytes and 6 hex digits are a link name");
         let make = request::vxlan(&passing, *vni, *local, *port, *mtu);
-        make_and_move(&mut through.route(), &passing, make, &namespace, link)
+        let mut socket = through.route();
+        match create(&mut socket, &passing, make) {
+            // The kernel allows one link for each VNI and port (vxlan_config_validate() in drivers/net/vxlan).
+            Err(refusal) if refusal.errno == Errno::EEXIST => {
+                let links = route::links(&mut socket)?;
+                let holder = links.iter().find(|it| route::is_vxlan_at(it, *port) && route::has_vni(it, vni.get()));
+                Err(Cause::VniTaken { vni: *vni, port: *port, holder: holder.and_then(route::name).map(Into::into) })
+            }
+            Err(refusal) => Err(refusal.into()),
+            Ok(()) => move_on(&mut socket, &passing, &namespace, link),
+        }
     }
 
     /// Creates the link in the host's namespace, where its parent is, and moves it.

@@ -1,7 +1,7 @@
 //! Why an op could not be done, and when a refusal does not matter.
 
 use nix::errno::Errno;
-use shoal_common::{LinkName, MacAddr};
+use shoal_common::{LinkName, MacAddr, Vni};
 use shoal_plan::{Obstacle, Op};
 use std::{collections::BTreeSet, io, net::IpAddr};
 
@@ -48,6 +48,14 @@ pub enum Cause {
     MacTaken { mac: MacAddr, parent: LinkName },
     #[error("link {0} has no carrier, so its LAN cannot be asked whether the address is free")]
     NoCarrier(LinkName),
+    /// Without a `holder`, it may be a link of ours whose namespace the kernel is still deleting.
+    #[error(
+        "VXLAN link {} has the VNI {} at UDP port {port}: remove that link, or give it another VNI or port; a new \
+         cluster can avoid the port with data-path-port",
+        holder.as_deref().unwrap_or("of another network namespace"),
+        vni.get()
+    )]
+    VniTaken { vni: Vni, port: u16, holder: Option<String> },
     #[error("this kernel has no WireGuard, and the user-space implementation has failed")]
     Tunnel(#[source] io::Error),
     #[error("cannot change the firewall of this host")]
@@ -74,6 +82,7 @@ impl OpError {
             | Cause::Sysctl(_)
             | Cause::Premature
             | Cause::NoCarrier(_)
+            | Cause::VniTaken { .. }
             | Cause::Tunnel(_)
             | Cause::Firewall(_)
             | Cause::Namespace(_) => false,

@@ -211,6 +211,11 @@ pub(crate) fn is_vxlan_at(link: &LinkMessage, port: u16) -> bool {
     infos(link).any(|it| matches!(it, LinkInfo::Data(InfoData::Vxlan(data)) if data.contains(&InfoVxlan::Port(port))))
 }
 
+/// Whether a link is a VXLAN link with this VNI.
+pub(crate) fn has_vni(link: &LinkMessage, vni: u32) -> bool {
+    infos(link).any(|it| matches!(it, LinkInfo::Data(InfoData::Vxlan(data)) if data.contains(&InfoVxlan::Id(vni))))
+}
+
 fn infos(link: &LinkMessage) -> impl Iterator<Item = &LinkInfo> {
     let all = link.attributes.iter().filter_map(|a| if let LinkAttribute::LinkInfo(it) = a { Some(it) } else { None });
     all.flatten()

@@ -238,6 +238,17 @@ async fn applied_ops_are_observed_by_us_and_by_other_tools() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_foreign_link_with_the_vni_is_named() {
+    let [a, _b] = Host::pair();
+    a.run(Ns::Host, "ip link add beside type vxlan id 7 dstport 4789");
+    a.run(Ns::Host, "ip link add theirs type vxlan id 4101 dstport 4789");
+    let failed = a.kernel.apply_all(&sandbox_ops([192, 0, 2, 1])).await;
+    let said = failed[0].1.cause.to_string();
+    assert!(said.contains("link theirs has the VNI 4101 at UDP port 4789"), "{said}");
+    assert!(said.contains("data-path-port"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn applying_ops_again_fails_only_for_links_that_exist() {
     let [a, _b] = network().await;
     let before = a.kernel.observe(&a.kernel.namespaces().unwrap()).await.unwrap();
