@@ -176,8 +176,11 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
     }
     check::check(keys::root(), &mut tree, &mut loader.report);
     let missing_dependencies = normal::normalize(&mut tree, &inactive, &mut loader);
-    let project = read::root::<Project>(tree.clone(), &mut loader.report);
-    if let Some(project) = &project {
+    let mut project = read::root::<Project>(tree.clone(), &mut loader.report);
+    if let Some(project) = &mut project {
+        if !loader.is_up() {
+            references::open_circles(project, &mut loader.report);
+        }
         references::check(project, &mut loader.report);
     }
     match (project, loader.report.finish()) {

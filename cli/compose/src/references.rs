@@ -8,6 +8,24 @@ use crate::{
     model::{Condition, Mode, MountSource, Object, Payload, Project, Service},
 };
 
+/// Lets the services of a circle start together, because Swarm ignores `depends_on`. A dependency with a condition stays:
+/// no file for Swarm has one.
+pub(crate) fn open_circles(project: &mut Project, report: &mut Report) {
+    let circles = in_circles(&project.services).into_iter().map(|(name, first)| (name.to_owned(), first.to_owned()));
+    let circles = BTreeMap::from_iter(circles);
+    for (name, service) in &mut project.services {
+        let Some(own) = circles.get(name) else { continue };
+        service.value.depends_on.retain(|on, dependency| {
+            let is_kept = dependency.condition != Condition::Started || circles.get(on) != Some(own);
+            if !is_kept {
+                let problem = format!("{name} does not wait for {on}");
+                report.note(&dependency.at, problem, "this dependency is part of a cycle");
+            }
+            is_kept
+        });
+    }
+}
+
 pub(crate) fn check(project: &Project, report: &mut Report) {
     for service in project.services.values() {
         for (name, attachment) in &service.networks {
@@ -27,7 +45,7 @@ pub(crate) fn check(project: &Project, report: &mut Report) {
         dependencies(service, &project.services, report);
         mode(service, report);
     }
-    for name in in_circles(&project.services) {
+    for name in in_circles(&project.services).into_keys() {
         let advice = "remove one `depends_on` of the cycle";
         report.error(&project.services[name].at, format!("the service {name} depends on itself"), advice);
     }
@@ -53,9 +71,9 @@ fn dependencies(service: &Service, all: &BTreeMap<String, Spanned<Service>>, rep
     }
 }
 
-/// The services that wait for themselves, directly or not. This is Kosaraju's algorithm for strongly connected
-/// components. It does not recurse, because a chain may be as long as the file.
-fn in_circles(all: &BTreeMap<String, Spanned<Service>>) -> BTreeSet<&str> {
+/// The services that wait for themselves, directly or not, each with one service that stands for its circle. This is
+/// Kosaraju's algorithm for strongly connected components. It does not recurse, because a chain may be as long as the file.
+fn in_circles(all: &BTreeMap<String, Spanned<Service>>) -> BTreeMap<&str, &str> {
     let awaited = |name: &str| all.get(name).into_iter().flat_map(|s| s.depends_on.keys()).map(String::as_str);
     let mut waiting: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     let (mut seen, mut finished) = (BTreeSet::new(), Vec::new());
@@ -73,14 +91,14 @@ fn in_circles(all: &BTreeMap<String, Spanned<Service>>) -> BTreeSet<&str> {
         }
     }
     // Follow the edges backwards, last finished service first. In this order, each walk stays inside one component.
-    let mut circles = BTreeSet::new();
+    let mut circles = BTreeMap::new();
     while let Some(start) = finished.pop() {
         let mut todo = Vec::from_iter(seen.remove(start).then_some(start));
         while let Some(name) = todo.pop() {
             for &other in waiting.get(name).into_iter().flatten() {
                 let is_new = seen.remove(other);
                 if is_new || other == start {
-                    circles.insert(other);
+                    circles.insert(other, start);
                 }
                 todo.extend(is_new.then_some(other));
             }

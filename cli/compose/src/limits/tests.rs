@@ -4,7 +4,7 @@
 use proptest::prelude::*;
 use std::{cell::Cell, collections::BTreeSet, io};
 
-use crate::{Loaded, Severity, Source, Surroundings, load};
+use crate::{Dialect, Loaded, Severity, Source, Surroundings, load};
 
 const ONE: &str = "services:\n  app:\n    image: a\n";
 
@@ -184,14 +184,22 @@ proptest! {
             true => format!("s{to},"),
             false => String::new(),
         }).replace('\n', "")));
-        let errors = outcome(&text, |_| Ok(String::new())).0.err().unwrap_or_default();
-        for service in 0..6 {
+        let reached = |service| {
             let mut reached: BTreeSet<usize> = awaited(service).collect();
             for _ in 0..6 {
                 reached.extend(reached.clone().into_iter().flat_map(awaited));
             }
-            let is_said = errors.iter().any(|error| error.contains(&format!("s{service} depends on itself")));
-            prop_assert_eq!(is_said, reached.contains(&service), "{}", text);
+            reached
+        };
+        let up = Surroundings { dialect: Dialect::Up { name: Some("shop".to_owned()) }, ..Surroundings::default() };
+        let errors = load(&[Source { name: "f".to_owned(), text: text.clone() }], &up, &|_| Ok(Vec::new())).err();
+        let of_swarm = loaded(&text, "").project.services;
+        for service in 0..6 {
+            let is_said = errors.iter().flatten().any(|it| it.to_string().contains(&format!("s{service} depends on itself")));
+            prop_assert_eq!(is_said, reached(service).contains(&service), "{}", text);
+            // A file for Swarm loses exactly the dependencies inside its circles.
+            let kept = awaited(service).filter(|on| !reached(*on).contains(&service)).map(|on| format!("s{on}"));
+            prop_assert!(kept.eq(of_swarm[&format!("s{service}")].depends_on.keys().cloned()), "{}", text);
         }
     }
 }
