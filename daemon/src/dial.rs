@@ -13,13 +13,16 @@ use std::{
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
-use tonic::{Status, transport::Channel};
+use tonic::{Code, Status, transport::Channel};
 
 /// How long to wait for one manager to accept a connection.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
 /// How long one manager has to answer before the next one is tried as well.
 const HEAD_START: Duration = Duration::from_millis(250);
+
+/// How many addresses of a name are tried. Each silent one costs a timeout.
+const MAX_ADDRESSES: usize = 8;
 
 type Attempt = BoxFuture<'static, Result<Channel, Status>>;
 
@@ -92,10 +95,11 @@ async fn dial(credentials: &Credentials, node: NodeId, addr: SocketAddr) -> Resu
     }
 }
 
-pub(super) async fn resolve(remote: &str) -> Result<SocketAddr, Status> {
+/// The addresses of a remote that a user has named. There is at least one.
+pub(super) async fn resolve(remote: &str) -> Result<Vec<SocketAddr>, Status> {
     let bare = remote.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(remote);
     if let Ok(ip) = bare.parse::<IpAddr>() {
-        return Ok((ip, crate::config::DEFAULT_PORT).into());
+        return Ok(vec![(ip, crate::config::DEFAULT_PORT).into()]);
     }
     let expected = "HOST:PORT of a manager, as printed by 'shoal join-token'";
     let with_port = match remote.rsplit_once(':') {
@@ -108,7 +112,32 @@ pub(super) async fn resolve(remote: &str) -> Result<SocketAddr, Status> {
         found.map_err(|e| Status::unavailable(format!("cannot resolve {remote:?} as HOST:PORT of a manager: {e}")))?;
     let none =
         || Status::unavailable(format!("cannot resolve {remote:?} as HOST:PORT of a manager: it has no address"));
-    found.into_iter().next().ok_or_else(none)
+    Some(Vec::from_iter(found.take(MAX_ADDRESSES))).filter(|all| !all.is_empty()).ok_or_else(none)
+}
+
+/// Why an attempt at one address of a name has failed.
+pub(super) enum Miss {
+    /// Nothing has changed, and another address may work.
+    OfAddress(Status),
+    Final(Status),
+}
+
+/// Tries the addresses in their order. If none works, the error has each different reason, and the code of the first.
+pub(super) async fn try_each<T, F: Future<Output = Result<T, Miss>>>(
+    addresses: &[SocketAddr],
+    attempt: impl Fn(SocketAddr) -> F,
+) -> Result<T, Status> {
+    let mut missed: Vec<Status> = Vec::new();
+    for address in addresses {
+        match attempt(*address).await {
+            Ok(done) => return Ok(done),
+            Err(Miss::Final(why)) => return Err(why),
+            Err(Miss::OfAddress(why)) if missed.iter().any(|it| it.message() == why.message()) => {}
+            Err(Miss::OfAddress(why)) => missed.push(why),
+        }
+    }
+    let code = missed.first().map_or(Code::Unavailable, Status::code);
+    Err(Status::new(code, Vec::from_iter(missed.iter().map(Status::message)).join("; at another address: ")))
 }
 
 /// Describes the remote for an error: what the user typed, and the parsed address if that differs. For example,
@@ -151,6 +180,25 @@ mod tests {
         let dial = SharedDial::default();
         assert_eq!(burst(&dial, 0).await, (25, 1));
         assert_eq!(burst(&dial, 0).await, (25, 1));
+    }
+
+    #[tokio::test]
+    async fn each_address_of_a_name_is_tried_until_one_gives_a_final_answer() {
+        let attempt = |address: SocketAddr| async move {
+            match address.port() {
+                1 => Ok(address.port()),
+                2 => Err(Miss::Final(Status::unauthenticated("wrong token"))),
+                port => Err(Miss::OfAddress(Status::unavailable(format!("{port} is silent")))),
+            }
+        };
+        for (ports, expected) in [
+            (&[3, 1, 2][..], Ok(1)),
+            (&[3, 2, 1], Err("wrong token")),
+            (&[3, 3, 4], Err("3 is silent; at another address: 4 is silent")),
+        ] {
+            let addresses = Vec::from_iter(ports.iter().map(|port| SocketAddr::from(([127, 0, 0, 1], *port))));
+            assert_eq!(try_each(&addresses, attempt).await.as_ref().copied().map_err(Status::message), expected);
+        }
     }
 
     #[tokio::test]

@@ -2,7 +2,7 @@
 
 use shoal_common::{
     machine::join_key,
-    node::{Availability, Role},
+    node::{Availability, NodeDescription, Role},
 };
 use shoal_manager::{Leadership, ca};
 use shoal_proto::pb::{self, certificate_authority_client::CertificateAuthorityClient};
@@ -15,11 +15,21 @@ use super::{
     active::Active,
     departure::withdraw,
     failed,
-    joined::{Joined, Stage},
+    joined::{AddressOrigin, Joined, Stage},
     joining, rejoin,
     role::remove_dir,
 };
-use crate::dial::{resolve, understood};
+use crate::dial::{Miss, resolve, try_each, understood};
+
+/// A manager's certificate for this host, and what the host has asked with.
+struct Admission {
+    manager: SocketAddr,
+    origin: AddressOrigin,
+    description: NodeDescription,
+    key: Vec<u8>,
+    join_key: Option<u64>,
+    reply: pb::Certificate,
+}
 
 impl Cluster {
     pub(crate) async fn join(
@@ -47,29 +57,11 @@ impl Cluster {
                 "this host is in no cluster, so it needs --token: see 'shoal join-token' on a manager",
             )
         })?;
-        let manager = resolve(remote).await?;
-        let mut chosen = self.control_addr(advertise_addr, Some(manager)).await?;
+        let addresses = resolve(remote).await?;
         let listener = self.listen()?;
-        let (mut authority, addresses) = in_time(remote, manager, greet(remote, manager, token)).await?;
-        if let Ok(advertised) = addresses.manager_addr.parse::<SocketAddr>()
-            && self.is_elsewhere(advertised.ip()).await
-        {
-            chosen = self.control_addr(advertise_addr, Some(advertised)).await?;
-        }
-        let (control_addr, origin) = chosen;
-        let description = self.describe(control_addr, origin).await.map_err(failed)?;
-        let (key, signing_request_der) =
-            joining::key(&self.config.joining(), token, addresses.role(), control_addr).map_err(failed)?;
-        let join_key = join_key(&ca::public_key_sha256(&signing_request_der).map_err(failed)?);
-        let request = pb::JoinRequest {
-            secret: token.secret.clone(),
-            signing_request_der,
-            description: Some(description.clone().into()),
-            availability: pb::Availability::from(wanted).into(),
-            is_direct: addresses.manager_addr.parse() == Ok(manager),
-        };
-        let asked = async { authority.join(request).await.map_err(|status| refusal(remote, &status)) };
-        let reply = in_time(remote, manager, asked).await?.into_inner();
+        let ask = |manager| self.ask(token, remote, manager, advertise_addr, wanted);
+        let Admission { manager, origin, description, key, join_key, reply } = try_each(&addresses, ask).await?;
+        let control_addr = description.control_addr;
 
         let managers = shoal_proto::convert::managers(&reply.managers)
             .map_err(|e| Status::internal(format!("cannot parse the answer of {remote}: {e}")))?;
@@ -117,6 +109,48 @@ impl Cluster {
                 .push("this manager is still fetching the log, and does not vote yet: see 'shoal node ls'".to_owned());
         }
         Ok(pb::JoinClusterReply { node: node.0, role: pb::Role::from(role).into(), warnings, was_member: false })
+    }
+
+    /// Asks the manager at one address to admit this host.
+    async fn ask(
+        &self,
+        token: &JoinToken,
+        remote: &str,
+        manager: SocketAddr,
+        advertise_addr: &str,
+        wanted: Availability,
+    ) -> Result<Admission, Miss> {
+        let mut chosen = self.control_addr(advertise_addr, Some(manager)).await.map_err(Miss::OfAddress)?;
+        let greeted = in_time(remote, manager, greet(remote, manager, token)).await;
+        let (mut authority, addresses) = greeted.map_err(|why| match why.code() {
+            Code::Unauthenticated => Miss::Final(why),
+            _ => Miss::OfAddress(why),
+        })?;
+        if let Ok(advertised) = addresses.manager_addr.parse::<SocketAddr>()
+            && self.is_elsewhere(advertised.ip()).await
+        {
+            chosen = self.control_addr(advertise_addr, Some(advertised)).await.map_err(Miss::OfAddress)?;
+        }
+        let (control_addr, origin) = chosen;
+        let description = self.describe(control_addr, origin).await.map_err(|e| Miss::OfAddress(failed(e)))?;
+        let (key, signing_request_der) = joining::key(&self.config.joining(), token, addresses.role(), control_addr)
+            .map_err(|e| Miss::Final(failed(e)))?;
+        let join_key = join_key(&ca::public_key_sha256(&signing_request_der).map_err(|e| Miss::Final(failed(e)))?);
+        let request = pb::JoinRequest {
+            secret: token.secret.clone(),
+            signing_request_der,
+            description: Some(description.clone().into()),
+            availability: pb::Availability::from(wanted).into(),
+            is_direct: addresses.manager_addr.parse() == Ok(manager),
+        };
+        let asked = async { authority.join(request).await.map_err(|status| refusal(remote, &status)) };
+        match in_time(remote, manager, asked).await {
+            Ok(reply) => Ok(Admission { manager, origin, description, key, join_key, reply: reply.into_inner() }),
+            // The address that this host has chosen may be of the other family.
+            Err(why) if why.code() == Code::InvalidArgument => Err(Miss::OfAddress(why)),
+            // The manager may have added the node, and another attempt could add a second one.
+            Err(why) => Err(Miss::Final(why)),
+        }
     }
 
     /// Waits until this new host has a session, and until the leader has reached it if it is a manager. A manager that the others

@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use tonic::Status;
 
 use super::{JOIN_TIMEOUT, SESSION_TIMEOUT};
-use crate::dial::{resolve, understood};
+use crate::dial::{Miss, resolve, try_each, understood};
 
 /// Lets the agent call the manager at `remote`, and waits for a session if there can be one. Returns warnings.
 pub(super) async fn find_manager(
@@ -30,24 +30,31 @@ pub(super) async fn find_manager(
     // Leaving drops the node and its labels, so only somebody who brings a token is told how.
     let advice =
         if has_token { ". To join as a new node, run 'shoal leave' first, on a manager with --force" } else { "" };
-    let address = resolve(remote).await?;
-    let refused = |why: String| {
+    let refused = |why: Status| {
         Status::failed_precondition(format!(
-            "this host is in a cluster already, as {}, and cannot use {} as its manager: {why}. Nothing was changed{advice}",
+            "this host is in a cluster already, as {}, and cannot use {}. Nothing was changed{advice}",
             credentials.current().node,
-            understood(remote, address)
+            why.message()
         ))
     };
-    if !agent.status().connected {
-        let examined = timeout(JOIN_TIMEOUT, examine(credentials, agent, address)).await;
-        let examined = examined.unwrap_or_else(|_| Err(format!("it did not answer within {JOIN_TIMEOUT:?}")));
-        let (manager, may_serve) = examined.map_err(refused)?;
+    let attempt = |address| async move {
+        let checked = if !agent.status().connected {
+            let examined = timeout(JOIN_TIMEOUT, examine(credentials, agent, address)).await;
+            examined.unwrap_or_else(|_| Err(format!("it did not answer within {JOIN_TIMEOUT:?}"))).map(Some)
+        } else if agent.managers().values().any(|known| *known == address) {
+            Ok(None)
+        } else {
+            Err("it has a session, and its managers have other addresses".to_owned())
+        };
+        let unusable = |why| Status::unavailable(format!("{} as its manager: {why}", understood(remote, address)));
+        checked.map(|found| (address, found)).map_err(|why| Miss::OfAddress(unusable(why)))
+    };
+    let (address, found) = try_each(&resolve(remote).await?, attempt).await.map_err(refused)?;
+    if let Some((manager, may_serve)) = found {
         agent.learn_manager(manager, address);
         if !may_serve {
             return Ok(vec![format!("{manager} has no quorum, so it cannot serve this host yet")]);
         }
-    } else if !agent.managers().values().any(|known| *known == address) {
-        return Err(refused("it has a session, and its managers have other addresses".to_owned()));
     }
     timeout(SESSION_TIMEOUT, follows(credentials, agent)).await.map(|()| Vec::new()).map_err(|_| {
         let status = agent.status();

@@ -228,7 +228,7 @@ pub struct Join {
     /// Whether this host takes tasks: active, pause or drain
     #[arg(long, default_value_t = Availability::Active)]
     pub availability: Availability,
-    /// Address or name of a manager; an IPv6 address with a port needs brackets
+    /// Address or name of a manager, of whose addresses up to 8 are tried; an IPv6 address with a port needs brackets
     #[arg(value_name = "HOST:PORT")]
     pub remote: String,
 }
