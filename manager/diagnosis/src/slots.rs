@@ -173,6 +173,7 @@ fn waiting(state: &State, service: &Service, task: &Task, now: Timestamp) -> Opt
 fn without_data(state: &State, service: &Service, task: &Task) -> Option<Fault> {
     let spec = service.spec_at(task.spec_version).unwrap_or(&service.spec);
     let obstacle = |data: &Data| match state.nodes.get(&data.node).filter(|node| !node.left) {
+        None if state.has_host_named(&data.host) => Some("was replaced by a new node of that name"),
         None => Some("is not in the cluster"),
         Some(node) if node.liveness == Liveness::Down => Some("is down"),
         Some(_) if !state.is_present(data) => Some("does not report it"),

@@ -472,6 +472,11 @@ impl State {
         if self.find_node(&hostname).is_some_and(|found| found.id == node) { hostname } else { node.to_string() }
     }
 
+    /// Whether a node that has not left has this hostname.
+    pub fn has_host_named(&self, hostname: &str) -> bool {
+        self.nodes.with(NodeKey::Hostname(hostname.into())).any(|node| !node.left)
+    }
+
     /// Whether the node was in the cluster once. Ids are not reused, so this stays true.
     pub fn was_removed(&self, node: NodeId) -> bool {
         node.0 <= self.last_id && !self.nodes.contains_key(&node)

@@ -207,9 +207,12 @@ impl<'v> Data<'v> {
             let is_checked = |path: &String| self.state.paths.get(node).is_some_and(|paths| paths.contains_key(path));
             let why = match first {
                 _ if lease.is_some() => return Err(format!("waits for {what}, which is being moved")),
-                _ if self.state.nodes.get(node).is_none_or(|node| node.left) => {
-                    format!("its host {host} is not in the cluster, and has to join again")
-                }
+                _ if self.state.nodes.get(node).is_none_or(|node| node.left) => match self.state.has_host_named(host) {
+                    true => {
+                        format!("its host {host} was replaced by a new node of that name, which does not report it")
+                    }
+                    false => format!("its host {host} is not in the cluster, and has to join again"),
+                },
                 _ if !self.state.is_present(data) && self.is_replaced(*node, storage.volume()) => {
                     return Err(format!(
                         "waits for the restored {what}: {host} puts it in place once no container has the old one; \

@@ -96,6 +96,9 @@ fn a_slot_waits_for_the_data_of_a_removed_host_until_a_user_gives_it_up() {
     lab.propose(Command::RemoveNode { node: NodeId(home), force: false }).unwrap();
     lab.settle_in_time();
     assert!(waits(&lab, db).contains("is not in the cluster"));
+    lab.add_node(home);
+    lab.settle_in_time();
+    assert!(waits(&lab, db).contains("was replaced by a new node of that name"), "{}", waits(&lab, db));
     change(&mut lab, DataChange::Abandon { slot: "db.1".parse().unwrap(), volume: None }).unwrap();
     lab.settle_in_time();
     assert!(![0, home].contains(&node(&lab, db)));

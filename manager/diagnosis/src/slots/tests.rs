@@ -157,8 +157,12 @@ fn a_slot_without_its_data_is_a_finding_until_the_data_is_back_or_abandoned() {
     let first = it.finds(&["DataUnavailable w2", "HostDown w2"]);
     assert_eq!(first.message, "web.1 needs directory /srv/db on w2, which is down");
     assert!(first.remedy.find("volume import").unwrap() < first.remedy.find("volume abandon").unwrap());
+    let description = it.state.nodes[&W2].description.clone();
     it.run(Command::RemoveNode { node: W2, force: true });
     assert!(it.finds(&["DataUnavailable w2"]).message.ends_with("is not in the cluster"));
+    it.run(Command::RegisterNode { description, role: Role::Worker, public_key_sha256: "new".into() });
+    let findings = it.findings_after(600);
+    assert!(findings.iter().any(|it| it.message.ends_with("was replaced by a new node of that name")), "{findings:?}");
 }
 
 #[test]
