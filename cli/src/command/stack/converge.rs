@@ -185,11 +185,21 @@ impl Accepted {
         };
         match failed {
             Some(on) => {
-                let failure = Failure::new(Exit::NotConverged, format!("service {name} waits for {on}"));
+                // An error is ignored: it only leaves the message that is true in both cases.
+                let present = services::named(client, std::slice::from_ref(name)).await.unwrap_or_default();
+                let failure = Failure::new(Exit::NotConverged, behind_failed(name, on, present.first()));
                 (name, Err(Unconverged { failure, is_of_service: false }))
             }
             None => (name, ended.unwrap_or(first).await),
         }
+    }
+}
+
+/// Describes a service whose dependency `on` has failed. It may have started before that.
+fn behind_failed(name: &str, on: &str, present: Option<&pb::Service>) -> String {
+    match present.is_some_and(|it| it.waits_for.split(' ').any(|word| word == on)) {
+        true => format!("service {name} waits for {on}"),
+        false => format!("service {name} was not checked, because it depends on {on}, which has not converged"),
     }
 }
 
@@ -221,4 +231,20 @@ pub(super) fn said(changes: &[pb::StackChange]) -> Result<(), Failure> {
         change.details.iter().try_for_each(|detail| out::row(format!("    {detail}")))?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_service_is_said_to_wait_only_while_the_managers_hold_it_back() {
+        let said = |waits_for: &str| {
+            behind_failed("app", "db", Some(&pb::Service { waits_for: waits_for.to_owned(), ..Default::default() }))
+        };
+        assert_eq!(said("waits for db to be healthy"), "service app waits for db");
+        for other in ["", "waits for db2 to start"] {
+            assert!(said(other).starts_with("service app was not checked, because it depends on db"), "{other}");
+        }
+    }
 }
