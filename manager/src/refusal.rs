@@ -49,6 +49,11 @@ pub(crate) enum Refusal {
     Ending,
     #[error("volume {volume} cannot move: {why}")]
     Immovable { volume: String, why: String },
+    #[error(
+        "no flows were learned on network {0}; begin with 'shoal network update --policy learn {0}', under which all \
+         connections pass"
+    )]
+    NothingLearned(Name),
     #[error("the stack has changed since this plan was made: make a new plan")]
     PlanOutdated,
     #[error("the cluster's CA certificate cannot be read: {0}")]
@@ -90,6 +95,7 @@ impl Refusal {
             | Refusal::Immovable { .. }
             | Refusal::TaskOfService { .. }
             | Refusal::Exposes(_)
+            | Refusal::NothingLearned(_)
             | Refusal::LosesQuorum { .. } => Code::FailedPrecondition,
             Refusal::TooLate(_) | Refusal::LacksLog { .. } => Code::DeadlineExceeded,
             Refusal::Ending => Code::Unavailable,

@@ -112,7 +112,7 @@ pub(crate) enum Command {
     /// Manage networks
     #[command(subcommand)]
     Network(network::Network),
-    /// List address pools and addresses, and reserve addresses for other machines
+    /// List address pools and addresses, and reserve addresses so that no container gets them
     #[command(subcommand)]
     Ipam(ipam::Ipam),
     /// Manage floating addresses, which fail over to another host when theirs is lost

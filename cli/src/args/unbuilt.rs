@@ -9,6 +9,9 @@ const NO_BUILDER: &str = "Shoal has no builder: 'shoal up' runs docker, podman o
 #[cfg(not(feature = "host"))]
 pub(crate) const ONLY_A_CLIENT: &str = "this build of shoal is only a client: run the command on a host";
 
+const NETWORK_OPTIONS: &str =
+    "only 'network create' has this flag: 'network update' has --encrypted, --host-access and --mtu";
+
 const CSI: &str = "volumes of CSI plugins are not supported: use NFS or CIFS with --opt";
 
 /// Docker's flags, with what to use instead.
@@ -141,6 +144,7 @@ const FLAGS_OF: &[(&str, &[(&str, &str)])] = &[
     ("up", UP_FLAGS),
     ("compose", UP_FLAGS),
     ("context", &[("--docker", "give the endpoints as arguments: shoal context create NAME ssh://HOST")]),
+    ("network", &[("--opt", NETWORK_OPTIONS), ("-o", NETWORK_OPTIONS)]),
     ("rm", &[("--link", "remove the container that has the link")]),
     ("secret", &[("--driver", "plugins for secrets are not supported: give the content")]),
 ];
@@ -243,6 +247,7 @@ mod tests {
             ("shoal run --memory-swappiness 1 busybox", "see --memory-swap"),
             ("shoal service create --isolation hyperv nginx", "Windows"),
             ("shoal network create --ipv4=false --ipv6 n", "every network has IPv4"),
+            ("shoal network update --opt encrypted n", "has --encrypted"),
             ("shoal export a", "shoal cp"),
             ("shoal container commit a", "not supported yet"),
         ] {

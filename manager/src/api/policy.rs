@@ -4,7 +4,7 @@
 mod tests;
 
 use shoal_common::{
-    Invalid, Timestamp,
+    Timestamp,
     policy::{AllowFrom, Allowed, ObservedFlow, Rule},
 };
 use shoal_diagnosis::policy::{Learned, missing};
@@ -24,7 +24,7 @@ pub(super) async fn suggest(
     asked: pb::SuggestPolicyRequest,
 ) -> Result<pb::SuggestPolicyReply, Refusal> {
     let state = caller.read(manager).await?;
-    Ok(suggestion(state.whole(), state.rights(), known(&state, caller, &asked.network)?, clock::now())?)
+    suggestion(state.whole(), state.rights(), known(&state, caller, &asked.network)?, clock::now())
 }
 
 pub(super) fn known<'a>(state: &'a CallerState, caller: Caller, name: &str) -> Result<&'a Network, Rejection> {
@@ -39,14 +39,10 @@ fn suggestion(
     rights: Rights<'_>,
     network: &Network,
     now: Timestamp,
-) -> Result<pb::SuggestPolicyReply, Invalid> {
+) -> Result<pb::SuggestPolicyReply, Refusal> {
     let policy = state.policies.get(&network.id);
     let Some((policy, since)) = policy.and_then(|policy| Some((policy, policy.learned_since?))) else {
-        let reason = format!(
-            "no flows were learned on it; begin with 'shoal network update --policy learn {}', under which all connections pass",
-            network.name()
-        );
-        return Err(Invalid::because("network", network.name(), reason));
+        return Err(Refusal::NothingLearned(network.name().clone()));
     };
     let learned = Learned::on(state, rights, network);
     let watched = policy.learned_until.unwrap_or(now).since(since);

@@ -24,9 +24,15 @@ pub enum Target {
 impl FromStr for Destination {
     type Err = Invalid;
     fn from_str(text: &str) -> Result<Self, Invalid> {
-        parse(text).ok_or_else(|| {
+        let destination = parse(text).ok_or_else(|| {
             Invalid::new("to", text, "a name, an address or node:NAME, optionally followed by :PORT and /udp")
-        })
+        })?;
+        let kind = match destination.target {
+            Target::Address(address) if address.is_multicast() => "a multicast group",
+            Target::Address(address) if address.is_unspecified() => "the unspecified address",
+            Target::Address(_) | Target::Name(_) | Target::Node(_) => return Ok(destination),
+        };
+        Err(Invalid::because("to", text, format!("it is {kind}, and a trace follows the path to one receiver")))
     }
 }
 
@@ -47,13 +53,11 @@ fn parse(text: &str) -> Option<Destination> {
     let name = host.strip_suffix('.').unwrap_or(host);
     let target = match address(host) {
         _ if node.is_some() => Target::Node(host.to_owned()),
-        Some(address) if !address.is_unspecified() && !address.is_multicast() => {
-            Target::Address(address.to_canonical())
-        }
+        Some(address) => Target::Address(address.to_canonical()),
         None if name.len() <= NAME_MAX_BYTES && name.split('.').all(is_label) => {
             Target::Name(name.to_ascii_lowercase())
         }
-        Some(_) | None => return None,
+        None => return None,
     };
     Some(Destination { target, port, is_udp })
 }
@@ -77,6 +81,9 @@ mod tests {
         }
         for text in ["", "api:0", "api:http", "api/sctp", "http://api", "a b", "a..b", "0.0.0.0:80", "api:65536"] {
             assert!(text.parse::<Destination>().is_err(), "{text}");
+        }
+        for text in ["239.1.2.3:5000/udp", "ff02::1"] {
+            assert!(text.parse::<Destination>().unwrap_err().reason.contains("a multicast group"), "{text}");
         }
     }
 }

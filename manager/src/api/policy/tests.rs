@@ -77,6 +77,14 @@ fn a_report_is_written_only_if_it_is_news_about_the_hosts_own_tasks() {
 }
 
 #[test]
+fn a_network_that_has_never_learned_is_not_called_invalid() {
+    let state = cluster();
+    let refused = suggestion(&state, state.rights(Principal::Root), &state.networks[&BLUE], Timestamp(0)).unwrap_err();
+    assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
+    assert!(refused.to_string().starts_with("no flows were learned on network blue;"), "{refused}");
+}
+
+#[test]
 fn a_suggestion_has_what_is_missing_and_nothing_of_other_stacks() {
     let mut state = learned();
     let user = user_of_shop(&mut state);
