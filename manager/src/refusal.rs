@@ -134,6 +134,7 @@ fn of_rejection(rejection: &Rejection) -> Code {
         | Rejection::RouteTaken { .. }
         | Rejection::ConnectedAlready { .. } => Code::AlreadyExists,
         Rejection::PoolExhausted { .. }
+        | Rejection::PoolsFull { .. }
         | Rejection::VniExhausted
         | Rejection::IngressExhausted
         | Rejection::AddressesExhausted { .. }

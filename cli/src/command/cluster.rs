@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use shoal_client::Client;
-use shoal_common::{NodeId, node::Role};
+use shoal_common::{Level, NodeId, node::Role};
 use shoal_docker::text::rfc3339;
 use shoal_flags::args::{
     Format,
@@ -155,6 +155,7 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
         encrypted: a.encrypted,
         autolock: None,
         task_history_limit: a.task_history_limit,
+        pools: pools_change(a),
         proxy,
         notify_url: a.notify.as_deref().map(read_url).transpose()?,
         heartbeat_url: a.heartbeat_url.as_deref().map(read_url).transpose()?,
@@ -165,7 +166,14 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
     if a.encrypted.is_some() {
         transport::require_level(client, "the transport changes only").await?;
     }
+    // A manager of release 0.4 would ignore the pools, and report success.
+    if request.pools.is_some() && transport::level(client).await? < Level::V0_5 {
+        return Err(Failure::usage("the address pools change only once all hosts run this release"));
+    }
     let reply = client.control().update_cluster(request).await?.into_inner();
+    if !reply.address_pools.is_empty() {
+        out::line(format!("New networks get their subnets from {}.", reply.address_pools.join(", ")))?;
+    }
     certificates::show_answer(reply.ca);
     for (what, url) in [("Notifications", &a.notify), ("Heartbeats", &a.heartbeat_url)] {
         match url.as_deref() {
@@ -184,6 +192,12 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
         None => Ok(()),
     }?;
     if a.encrypted.is_some() { transport::await_switch(client).await } else { Ok(()) }
+}
+
+fn pools_change(a: &Update) -> Option<pb::PoolsChange> {
+    let [replace, remove, add] = [&a.default_addr_pool, &a.default_addr_pool_rm, &a.default_addr_pool_add]
+        .map(|pools| pools.iter().map(ToString::to_string).collect());
+    Some(pb::PoolsChange { replace, remove, add }).filter(|change| *change != pb::PoolsChange::default())
 }
 
 fn read_url(given: &str) -> Result<String, Failure> {
@@ -305,7 +319,7 @@ fn words(info: &shoal_docker::cluster::Info, has_quorum: bool) -> Result<(), Fai
         lines.push(("Address pools", format!("{} cut into /{}", c.address_pools.join(" "), c.subnet_prefix_len)));
         lines.push(("IPv6 prefix", c.ula_prefix.clone()));
         lines.push(("VXLAN port", c.data_path_port.to_string()));
-        let overlays = match (c.level >= Some(shoal_common::Level::V0_5.0), c.encryption_awaits.as_str()) {
+        let overlays = match (c.level >= Some(Level::V0_5.0), c.encryption_awaits.as_str()) {
             (false, _) => "encrypted only with --opt encrypted, until all hosts are upgraded".to_owned(),
             (true, "") if c.encrypted => "encrypted (VXLAN inside WireGuard)".to_owned(),
             (true, "") => "not encrypted (plain VXLAN)".to_owned(),

@@ -19,9 +19,13 @@ async fn cluster(client: &Client) -> Result<pb::GetClusterReply, Failure> {
     Ok(client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner())
 }
 
+pub(super) async fn level(client: &Client) -> Result<Level, Failure> {
+    Ok(Level(cluster(client).await?.level()))
+}
+
 /// A manager of release 0.4 would ignore the request, and report success.
 pub(super) async fn require_level(client: &Client, what: &str) -> Result<(), Failure> {
-    if Level(cluster(client).await?.level()) >= Level::V0_5 {
+    if level(client).await? >= Level::V0_5 {
         return Ok(());
     }
     Err(Failure::usage(format!(
@@ -52,7 +56,7 @@ pub(super) async fn await_switch(client: &Client) -> Result<(), Failure> {
 
 /// Records the choice for the end of an upgrade. A cluster of level 8 can store it only as a label of its managers.
 pub(super) async fn choose_for_upgrade(client: &Client, is_encrypted: bool) -> Result<(), Failure> {
-    if Level(cluster(client).await?.level()) >= Level::V0_5 {
+    if level(client).await? >= Level::V0_5 {
         let request = pb::UpdateClusterRequest { encrypted: Some(is_encrypted), ..Default::default() };
         return Ok(client.control().update_cluster(request).await.map(drop)?);
     }

@@ -153,6 +153,10 @@ fn every_sample_of_the_newest_level_takes_effect() {
                 assert_ne!(state.transport(), before.transport(), "entry {index}");
                 continue;
             }
+            Command::ChangePools { .. } => {
+                assert_ne!(state.cluster, before.cluster, "entry {index}");
+                continue;
+            }
             Command::UpdateNetwork { network, .. } => {
                 assert_ne!(state.networks[network], before.networks[network], "entry {index}");
                 continue;

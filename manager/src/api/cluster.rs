@@ -1,12 +1,13 @@
 //! The cluster as a whole, and its join tokens.
 
 use data_encoding::HEXLOWER;
+use ipnet::Ipv4Net;
 use shoal_common::{Invalid, Level, Timestamp, UnlockKey, node::Role, proxy::ProxySettings};
 use shoal_proto::{convert::enumerated, pb};
 use shoal_rt::{JoinToken, clock, token::CaDigest};
 use shoal_state::{
     CaStep, ClusterSettings, Command, Node, Rejection, RouteChange, State,
-    command::{Hook, NotifyChange},
+    command::{Hook, NotifyChange, PoolsChange},
 };
 use std::time::Duration;
 
@@ -65,8 +66,13 @@ pub(super) async fn update(
     caller: Caller,
     asked: pb::UpdateClusterRequest,
 ) -> Result<pb::UpdateClusterReply, Refusal> {
+    let pools = asked.pools.as_ref().map(pools_change).transpose()?;
     let urls = tested_urls(manager, &asked).await?;
     let mut reply = pb::UpdateClusterReply::default();
+    if let Some(change) = pools {
+        write(manager, caller, new_request(), Command::ChangePools { change }).await?;
+        reply.address_pools = get(manager).await?.address_pools;
+    }
     if let Some(is_on) = asked.encrypted {
         write(manager, caller, new_request(), Command::SetEncrypted { is_on }).await?;
     }
@@ -105,6 +111,18 @@ pub(super) async fn update(
         write(manager, caller, new_request(), change.into()).await?;
     }
     Ok(reply)
+}
+
+fn pools_change(pb::PoolsChange { replace, remove, add }: &pb::PoolsChange) -> Result<PoolsChange, Invalid> {
+    let named = replace.len() + remove.len() + add.len();
+    if named > PoolsChange::MAX_POOLS {
+        return Err(Invalid::new("number of address pools", named, format!("at most {}", PoolsChange::MAX_POOLS)));
+    }
+    let read = |pools: &[String]| -> Result<Vec<Ipv4Net>, Invalid> {
+        let invalid = |pool| Invalid::new("address pool", pool, "an IPv4 subnet, like 10.0.0.0/8");
+        pools.iter().map(|pool| pool.parse().map_err(|_| invalid(pool))).collect()
+    };
+    Ok(PoolsChange { replace: read(replace)?, remove: read(remove)?, add: read(add)? })
 }
 
 async fn tested_urls(manager: &Manager, asked: &pb::UpdateClusterRequest) -> Result<Vec<NotifyChange>, Refusal> {

@@ -177,6 +177,7 @@ impl State {
             | Command::SwitchToTunnels
             | Command::ShowNames { .. }
             | Command::LimitHistory { .. }
+            | Command::ChangePools { .. }
             | Command::LockManagers { .. } => String::new(),
 
             // Programs send these commands constantly, and their records would displace all others.

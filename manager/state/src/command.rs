@@ -3,6 +3,7 @@
 mod authority;
 mod change;
 mod data;
+mod lease;
 mod machine;
 mod network;
 mod notify;
@@ -16,11 +17,7 @@ mod upload;
 mod user;
 
 use serde::{Deserialize, Serialize};
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::IpAddr, time::Duration};
 
 use shoal_common::{
     Level, LogIndex, Name, NetworkId, NodeId, ServiceId, Timestamp, UnlockKey, WorkloadId,
@@ -44,13 +41,14 @@ use shoal_common::{
 pub use authority::{CaSecrets, CaStep};
 pub use change::{Contact, TaskChange};
 pub use data::DataChange;
+pub use lease::LeaseSpec;
 pub use machine::MachineChange;
 pub use network::{MtuChoice, NetworkChange};
 pub use notify::{Hook, NotifyChange, SecretUrl, Topic};
 pub use report::{ContainerReport, PathsReport, PreparationReport, TaskReport, VolumesReport};
 pub use restore::{PlannedVolume, RestorePlan, SnapshotOwner};
 pub use route::{AcmeAccount, Certificate, CertificateSource, RouteChange};
-pub use settings::{ClusterSettings, Encryption};
+pub use settings::{ClusterSettings, Encryption, PoolsChange};
 pub use snapshot::{Cause, Location, SnapshotChange, Upkeep};
 pub use stack::{FileSpec, StackNetwork, StackService, StackSpec};
 pub use upload::UploadChange;
@@ -153,6 +151,10 @@ pub enum Command {
     /// Sets how many ended tasks are kept for each slot.
     LimitHistory {
         tasks: u32,
+    },
+    /// Changes the pools from which new networks get their subnets.
+    ChangePools {
+        change: PoolsChange,
     },
     /// From their next start on, managers need this key. `None`: they need none.
     LockManagers {
@@ -484,18 +486,4 @@ impl Command {
             labels_remove: Vec::new(),
         }
     }
-}
-
-/// What a program asks for when it reserves addresses.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct LeaseSpec {
-    /// Chosen by the program, and unique on the network. A repeated request with the same key renews the lease.
-    pub key: String,
-    /// `None`: the next free address, if the network has this family.
-    pub v4: Option<Ipv4Addr>,
-    pub v6: Option<Ipv6Addr>,
-    pub life: Duration,
-    /// Only renew an existing lease. If the old one has ended, somebody else may have its addresses by now.
-    pub renew_only: bool,
 }

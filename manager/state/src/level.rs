@@ -70,6 +70,7 @@ impl Command {
             Self::RestartTask { task: _, grace: _ } | Self::SetEncrypted { is_on: _ } | Self::SwitchToTunnels => {
                 Level::V0_5
             }
+            Self::ChangePools { change: _ } => Level::V0_5,
             Self::UpdateNetwork { change, network: _ } => change.encrypted.map_or(Level::OLDEST, |_| Level::V0_5),
             Self::FailRelease { name: _, release: _, found_before: _, has_passed: _ } => Level::V0_5,
 

@@ -54,6 +54,9 @@ pub enum Did {
     Left,
 }
 
+/// Commands and files get the same rejections, so advice has to fit both.
+const NAME_A_SUBNET: &str = "name a subnet (--subnet of 'network create', or ipam.config in a file)";
+
 /// Why a change was refused. Each variant has its own message and its own gRPC status.
 ///
 /// A message names things as a user types them, and never by id: nodes by [`crate::State::node_name`]. A property test
@@ -81,8 +84,14 @@ pub enum Rejection {
     SubnetOverlap { subnet: String, other: String, holder: String },
     #[error("subnet {subnet} overlaps {other}, which is on an interface of node {node}; choose another subnet")]
     UnderlayOverlap { subnet: String, other: String, node: String },
-    #[error("no subnet is left in the address pool {pool}: {used} are in use; name one with --subnet")]
+    /// Of a pool that no command can change.
+    #[error("no subnet is left in the address pool {pool}; remove a network, or {NAME_A_SUBNET}")]
     PoolExhausted { pool: String, used: usize },
+    #[error(
+        "no subnet is left in the address pools {pools} (networks in them: {networks}); add a pool with 'shoal cluster \
+         update --default-addr-pool-add SUBNET', remove a network, or {NAME_A_SUBNET}"
+    )]
+    PoolsFull { pools: String, networks: usize },
     #[error("all VXLAN network identifiers (VNIs) are in use; remove an overlay network")]
     VniExhausted,
     #[error(

@@ -84,6 +84,16 @@ pub struct Update {
     /// Number of ended tasks to keep for each slot, up to 100; the last one is always kept [default: 5]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(..=100))]
     pub task_history_limit: Option<u32>,
+    /// Replace the pools from which new networks get their subnets; repeatable. Existing networks keep theirs
+    #[arg(long, value_name = "SUBNET", value_delimiter = ',', value_parser = subnet)]
+    #[arg(conflicts_with_all = ["default_addr_pool_add", "default_addr_pool_rm"])]
+    pub default_addr_pool: Vec<IpNet>,
+    /// Add an address pool; repeatable
+    #[arg(long, value_name = "SUBNET", value_delimiter = ',', value_parser = subnet)]
+    pub default_addr_pool_add: Vec<IpNet>,
+    /// Remove an address pool; repeatable. Its networks keep their subnets
+    #[arg(long, value_name = "SUBNET", value_delimiter = ',', value_parser = subnet)]
+    pub default_addr_pool_rm: Vec<IpNet>,
     #[command(flatten)]
     pub acme: Acme,
     /// Serve routes only on the hosts that meet this condition, such as node.labels.edge==true; repeatable. It replaces

@@ -51,9 +51,8 @@ impl Settings {
         let is_chosen = self.subnets != [DEFAULT_POOL] || self.prefix_len != DEFAULT_PREFIX_LEN;
         (is_chosen && (cluster.address_pools != self.shown() || cluster.subnet_prefix_len != self.prefix_len)).then(|| {
             format!(
-                "is in a cluster whose address pools are {} cut into /{}, and pools never change: leave out the flags \
-                 --default-addr-pool and --default-addr-pool-mask-length, or run 'shoal leave --force' on the hosts of that \
-                 cluster, which ends it",
+                "is in a cluster whose address pools are {} cut into /{}: leave out the flags --default-addr-pool and \
+                 --default-addr-pool-mask-length. 'shoal cluster update --default-addr-pool' changes the pools, but not the length",
                 cluster.address_pools.join(" "),
                 cluster.subnet_prefix_len
             )

@@ -2,6 +2,7 @@
 
 mod confinement;
 mod logs;
+mod pools;
 mod quotes;
 mod stage;
 

@@ -5,6 +5,7 @@ pub(crate) mod epoch;
 mod machine;
 mod node;
 mod notify;
+mod pools;
 mod transport;
 
 use shoal_common::{

@@ -128,6 +128,7 @@ impl State {
             Command::SwitchToTunnels => self.switch_to_tunnels(),
             Command::TurnKeys { turn } => self.turn_keys(entry, *turn),
             Command::ShowNames { views } => self.show_names(views),
+            Command::ChangePools { change } => self.change_pools(change),
             Command::LimitHistory { tasks } => self.limit_history(*tasks),
             Command::LockManagers { with } => self.lock_managers(with.as_ref()),
             Command::RotateJoinToken { role, secret } => self.rotate_join_token(*role, secret),

@@ -4,7 +4,7 @@ use ipnet::{Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The settings that `shoal init` chooses. Only the join secrets and the CA change later.
+/// The settings that `shoal init` chooses. Only the join secrets, the CA and the address pools change later.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ClusterSettings {
@@ -23,6 +23,21 @@ pub struct ClusterSettings {
     pub data_path_port: u16,
     #[serde(default, skip_serializing_if = "Encryption::is_default")]
     pub encryption: Encryption,
+}
+
+/// An edit of the address pools, in the order of its fields. Two edits at the same time do not undo each other.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct PoolsChange {
+    /// Replaces all pools, unless it is empty.
+    pub replace: Vec<Ipv4Net>,
+    pub remove: Vec<Ipv4Net>,
+    pub add: Vec<Ipv4Net>,
+}
+
+impl PoolsChange {
+    /// How many pools a change may name or leave. Each search for a subnet visits all of them.
+    pub const MAX_POOLS: usize = 256;
 }
 
 /// How overlays are encrypted.

@@ -2,7 +2,7 @@
 
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Invalid, NodeId, Subnet,
+    Invalid, Level, NodeId, Subnet,
     network::{Driver, NetworkSpec},
     subnet::{DEFAULT_POOL, SubnetSpec},
 };
@@ -131,16 +131,28 @@ impl State {
         let first = from.iter().take(1).map(|pool| (pool, if start.is_some() { after } else { 0 }));
         let rest = from.iter().skip(1).chain(before).chain(from.iter().take(1)).map(|pool| (pool, 0));
         let places: Vec<_> = first.chain(rest).map(|(pool, at)| (*pool, settings.subnet_prefix_len, at)).collect();
-        // Whoever has chosen the pools knows better what is around the hosts.
-        let surroundings = if settings.address_pools == [DEFAULT_POOL] { self.surroundings(None) } else { Vec::new() };
-        let found = self.first_free(&places, None, surroundings);
-        let Some(net) = found else {
-            let pools: Vec<String> = settings.address_pools.iter().map(Ipv4Net::to_string).collect();
-            let used = self.networks.values().flat_map(|n| n.subnets()).filter(|s| s.net.addr().is_ipv4()).count();
-            return Err(Rejection::PoolExhausted { pool: pools.join(", "), used });
-        };
+        let found = self.first_free(&places, None, self.avoided_surroundings(&settings.address_pools));
+        let net = found.ok_or_else(|| self.pools_are_full(&settings.address_pools))?;
         self.last_subnet_v4 = Some(net);
         settled(IpNet::V4(net))
+    }
+
+    /// Only the default pool avoids the hosts' surroundings. Whoever has chosen a pool knows better what is around them.
+    fn avoided_surroundings(&self, pools: &[Ipv4Net]) -> Vec<IpNet> {
+        if !pools.contains(&DEFAULT_POOL) || (self.level < Level::V0_5 && pools.len() > 1) {
+            return Vec::new();
+        }
+        Vec::from_iter(self.surroundings(None).into_iter().filter(|range| overlap(*range, DEFAULT_POOL.into())))
+    }
+
+    fn pools_are_full(&self, pools: &[Ipv4Net]) -> Rejection {
+        let listed = Vec::from_iter(pools.iter().map(Ipv4Net::to_string)).join(", ");
+        let subnets = self.networks.values().flat_map(|n| n.subnets()).filter(|s| s.net.addr().is_ipv4());
+        if self.level < Level::V0_5 {
+            return Rejection::PoolExhausted { pool: listed, used: subnets.count() };
+        }
+        let networks = subnets.filter(|s| pools.iter().any(|pool| overlap(s.net, (*pool).into()))).count();
+        Rejection::PoolsFull { pools: listed, networks }
     }
 
     /// The first subnet that is free on this host. Local networks of two hosts may have the same subnet, because they

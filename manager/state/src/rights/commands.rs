@@ -124,6 +124,7 @@ impl Rights<'_> {
             | Command::TurnKeys { .. }
             | Command::ShowNames { .. }
             | Command::LimitHistory { .. }
+            | Command::ChangePools { .. }
             | Command::ChangeNotifications { .. }
             | Command::SetHostAccess { .. }
             | Command::LearnFlows { .. }

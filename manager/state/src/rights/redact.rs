@@ -96,6 +96,7 @@ impl HiddenNames {
             | Rejection::NotFound { .. }
             | Rejection::UnderlayOverlap { .. }
             | Rejection::PoolExhausted { .. }
+            | Rejection::PoolsFull { .. }
             | Rejection::VniExhausted
             | Rejection::OverlapInService { .. }
             | Rejection::VersionConflict { .. }

@@ -99,10 +99,7 @@ fn subnets_come_from_the_pools_next_fit_and_avoid_hosts_links() {
     let f = w.network(network("f", &[]));
     assert_eq!([v4(&w, d), v4(&w, e), v4(&w, f)], ["10.9.0.0/24", "10.9.1.0/24", "10.0.0.0/24"]);
     let full = w.apply(Command::CreateNetwork { spec: network("g", &[]) }).unwrap_err();
-    assert_eq!(
-        full.to_string(),
-        "no subnet is left in the address pool 10.0.0.0/22, 10.9.0.0/23: 5 are in use; name one with --subnet"
-    );
+    assert_eq!(full, Rejection::PoolsFull { pools: "10.0.0.0/22, 10.9.0.0/23".into(), networks: 5 });
     let vnis: Vec<u32> = w.state.networks.values().map(|n| n.vni.unwrap().get()).collect();
     assert_eq!(vnis, [4097, 4098, 4099, 4100, 4101], "a removed network's VNI rests");
 }

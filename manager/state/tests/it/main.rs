@@ -18,6 +18,7 @@ mod machines;
 mod network_changes;
 mod outlive;
 mod pods;
+mod pools;
 mod ports;
 mod projection;
 mod properties;

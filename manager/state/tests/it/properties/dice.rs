@@ -27,7 +27,7 @@ use std::{sync::Arc, time::Duration};
 use super::{snapshots, transport};
 use crate::world::{description, guest, network, register, run, secret, service};
 
-pub(super) const KINDS: u8 = 78;
+pub(super) const KINDS: u8 = 79;
 /// The kinds of commands that take services through their versions. Those that are named more often come more often.
 pub(super) const KINDS_OF_SERVICES: &[u8] = &[
     0, 0, 2, 3, 5, 6, 6, 8, 8, 8, 8, 8, 9, 10, 10, 10, 15, 16, 18, 46, 46, 49, 51, 52, 54, 59, 59, 59, 60, 60, 61, 62,
@@ -311,6 +311,7 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
         73 => snapshots::change(state, (a, b, n, flag)).into(),
         74 => snapshots::report_volumes(state, node(a)),
         75 => snapshots::create_service(b % 3),
+        78 => crate::pools::random_change(state, (a, b, n)),
         TRANSPORT => transport::change(state, node(a), net(a), (b, n, flag)),
         17 => {
             let keys = [(Turn(b + 1), PublicKey([n as u8; 32]))].into_iter().take(n as usize % 3);
