@@ -102,6 +102,26 @@ async fn a_copy_outlasts_the_marks_of_output_rules_and_never_circles_for_ever() 
     assert!(rounds < 1000, "{table}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn output_rules_for_some_users_are_named_exactly_if_they_close_a_port() {
+    let [a, b] = hosts(Admission::ByInputRules).await;
+    let (inlets, port) = (a.kernel.inlets().await.unwrap(), (Ip::V4, Protocol::Tcp, None, 8080));
+    let nft =
+        |rules| format!("nft 'table inet mine {{ chain c {{ type filter hook output priority 0; {rules}; }}; }}'");
+    let mut cases = vec![(nft("meta skuid 0 accept; tcp dport 8080 drop"), true), (nft("meta skuid != 0 drop"), false)];
+    for program in ["iptables-nft", "iptables-legacy"] {
+        let owner = |test| format!("{program} -A OUTPUT -p tcp -m owner {test} 0 -j DROP");
+        cases.extend([(owner("! --uid-owner"), true), (owner("--uid-owner"), false)]);
+    }
+    for (rules, closes) in cases {
+        a.run(Ns::Host, &rules);
+        let closed = closed_ports(&a.kernel.foreign_rules().await.unwrap(), [port], &inlets, true);
+        let is_closed = call(&b, Ns::Host, (addresses(1)[0], 8080)).is_err();
+        assert_eq!((!closed.is_empty(), is_closed), (closes, closes), "{rules}");
+        a.run(Ns::Host, "nft delete table inet mine; iptables-nft -F; iptables-legacy -F");
+    }
+}
+
 #[tokio::test]
 async fn each_table_of_iptables_that_can_refuse_a_client_counts() {
     let [a, _] = Host::pair();

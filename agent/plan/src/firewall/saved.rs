@@ -44,7 +44,7 @@ impl Ruleset {
                 ["-j", target, ..] => return (tests, Verdict::of_target(target)),
                 [
                     "-m",
-                    "addrtype" | "comment" | "conntrack" | "multiport" | "rt" | "state" | "tcp" | "udp",
+                    "addrtype" | "comment" | "conntrack" | "multiport" | "owner" | "rt" | "state" | "tcp" | "udp",
                     rest @ ..,
                 ]
                 | ["--comment", _, rest @ ..] => {
@@ -118,6 +118,10 @@ fn test(family: Ip, option: &str, value: &str, negated: bool) -> Option<Test> {
         }
         "--dport" | "--dports" => ports(Field::DestinationPort),
         "--dst-type" => Some(Test::is_local(negated == value.split(',').any(|kind| kind == "LOCAL"))),
+        // No packet that is tried has a socket.
+        "--uid-owner" | "--gid-owner" => {
+            Some(Test::Among { field: Field::Family, mask: vec![0xff], spans: vec![], negated })
+        }
         "--rt-type" => Some(Test::never()),
         "--ctorigdstport" => ports(Field::AskedPort),
         "--state" | "--ctstate" => {

@@ -13,6 +13,8 @@ pub(super) fn tests(data: &[u8]) -> Option<Vec<Test>> {
         (b"addrtype\0", 1) => addrtype(info).map(|test| vec![test]),
         (b"conntrack\0", 3) => conntrack(info),
         (b"multiport\0", 1) => multiport(info).map(|test| vec![test]),
+        // A packet without a socket matches if each test is negated: `match` equals `invert`.
+        (b"owner\0", 1) => Some(Vec::from_iter((info.get(16)? != info.get(17)?).then(Test::never))),
         (b"rt\0", 0) => Some(vec![Test::never()]),
         (b"tcp\0", 0) => ports(info, *info.get(11)?, info.get(8..10)? != [0, 0]),
         (b"udp\0", 0) => ports(info, *info.get(8)?, false),

@@ -37,6 +37,11 @@ pub(super) fn decode(socket: &mut Socket, table: Table<'_>, nth: usize, bytes: &
             "counter" | "log" => {}
             // NFTA_META_SREG: a statement that sets something.
             "meta" if attribute(data, 3).is_some() => {}
+            // NFT_META_{SKUID,SKGID}: the rule ends for a packet without a socket, and no packet that is tried has one.
+            "meta" if matches!(number(data, 2), Some(10 | 11)) => {
+                loaded = None;
+                rule.tests.push(Test::never());
+            }
             kind @ ("meta" | "ct" | "payload" | "fib") => {
                 is_index = kind == "meta" && matches!(number(data, 2), Some(NFT_META_IIF | NFT_META_OIF));
                 loaded = load(loaded, field(kind, data), number(data, 1));
