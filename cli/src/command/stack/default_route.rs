@@ -25,8 +25,8 @@ impl Network<'_> {
     }
 }
 
-/// Refuses to take a default route off an enforced or a macvlan network that the service keeps, unless its file has a
-/// `gw_priority`. Returns a warning for each route that comes under a policy.
+/// Refuses to take a default route off an enforced or a macvlan network that the service keeps, unless its file gives the
+/// other network a higher `gw_priority`. Returns a warning for each route that comes under a policy.
 pub(super) fn check(
     stack: &Stack,
     request: &pb::DeployStackRequest,
@@ -55,12 +55,13 @@ pub(super) fn check(
     for new in request.services.iter().filter(|it| it.networks.len() > 1) {
         let old = present.iter().filter_map(|it| it.spec.as_ref()).find(|it| it.name == new.name);
         let (Some(old), Some(service)) = (old, stack.project.services.get(&new.name)) else { continue };
-        if service.networks.values().any(|it| it.gw_priority.is_some()) {
-            continue;
-        }
+        let priority = |network: &str| service.networks.get(network).and_then(|it| it.gw_priority).unwrap_or(0);
         for (from, to) in [false, true].into_iter().filter_map(|is_v6| route(old, is_v6).zip(route(new, is_v6))) {
             let (name, left, next) = (&new.name, &from.spec.name, &to.spec.name);
-            let Some(attachment) = service.networks.get(left).filter(|_| left != next) else { continue };
+            let Some(attachment) = service.networks.get(left) else { continue };
+            if left == next || priority(next) > priority(left) {
+                continue;
+            }
             let lost = match from.exit() {
                 Exit::Lan => "the macvlan network",
                 Exit::Host | Exit::None if from.is_enforced && !to.is_enforced => "the enforced network",
@@ -75,7 +76,9 @@ pub(super) fn check(
                 }
             };
             let problem = format!("the default route of {name} would leave {lost} {left} for {next}");
-            let advice = "write `gw_priority: 1` here to keep it, or under the other network to move it";
+            let higher = priority(left).saturating_add(1);
+            let advice =
+                format!("write `gw_priority: {higher}` here to keep it, or under the other network to move it");
             wrong.push(refused(&attachment.at, problem, advice));
             break;
         }
@@ -112,6 +115,9 @@ mod tests {
         let both = "[own, shared]";
         assert!(checked(&[7], both, "", "enforce").unwrap_err().contains("enforced network shared for shop_own"));
         assert!(checked(&[7], both, "x-shoal-policy: enforce", "macvlan").unwrap_err().contains("macvlan"));
+        for tie in ["{own: , shared: {gw_priority: 0}}", "{own: {gw_priority: 1}, shared: {gw_priority: 1}}"] {
+            assert!(checked(&[7], tie, "", "enforce").is_err(), "{tie}");
+        }
         for (before, keys, own, shared) in [
             (&[7][..], "{own: {gw_priority: 1}, shared: }", "", "enforce"),
             (&[7], "{own: , shared: {gw_priority: 1}}", "", "enforce"),

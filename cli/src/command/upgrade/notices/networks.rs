@@ -1,4 +1,4 @@
-//! The services whose networks get another order, and those that will no longer resolve outside names.
+//! The services whose networks may get another order, and those that will no longer resolve outside names.
 
 use shoal_common::{NetworkId, label, policy::PolicyMode};
 use shoal_flags::service::Spec;
@@ -14,14 +14,13 @@ pub(super) fn notices(services: &[pb::Service], networks: &[pb::Network]) -> imp
     let specs = Vec::from_iter(services.iter().filter_map(|it| Spec::try_from(it.spec.clone()?).ok()));
     let with = |has: &dyn Fn(&Spec) -> bool| specs.iter().filter(|it| has(it)).map(|it| it.name.to_string()).collect();
 
-    let has_external_first = |spec: &Spec| {
-        let is_external = |network: &pb::NetworkSpec| network.labels.get(label::STACK) != spec.labels.get(label::STACK);
-        spec.labels.contains_key(label::STACK) && !of(spec).iter().is_sorted_by_key(|(it, _)| is_external(it))
-    };
+    // The managers know neither the keys of a file nor its priorities.
+    let has_choice = |spec: &Spec| of(spec).iter().filter(|(it, _)| !it.internal).count() > 1;
     let order = Notice::new(
-        with(&has_external_first),
-        "its next deploy puts the stack's own networks before external ones, which replaces its tasks and may move its default route",
-        "to keep the order, write `gw_priority: 1` under the external network",
+        with(&|spec| spec.labels.contains_key(label::STACK) && has_choice(spec)),
+        "its next deploy orders its networks by `gw_priority`, then its own before external ones, then by key, which may replace \
+         its tasks and move its default route",
+        "'--dry-run' shows a change, and the highest `gw_priority` keeps the route",
     );
     let is_shut_in = |spec: &Spec| {
         let first = of(spec).into_iter().find(|(it, _)| !it.internal);
@@ -42,20 +41,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_external_network_before_an_own_one_and_a_service_without_egress_are_listed() {
+    fn a_service_with_two_ways_out_and_one_without_any_are_listed() {
         let of_stack = || BTreeMap::from([(label::STACK.to_owned(), "shop".to_owned())]);
-        let network = |id, labels, policy: &str| {
-            let spec = Some(pb::NetworkSpec { labels, ..Default::default() });
+        let network = |id, internal, policy: &str| {
+            let spec = Some(pb::NetworkSpec { internal, ..Default::default() });
             pb::Network { id, spec, policy: policy.to_owned(), ..Default::default() }
         };
-        let networks = [network(1, of_stack(), "enforce"), network(2, BTreeMap::new(), "open")];
+        let networks = [network(1, false, "enforce"), network(2, false, "open"), network(3, true, "open")];
         let service = |name: &str, ids: [u64; 2]| {
             let on = |id| pb::NetworkAttachment { network: NetworkId(id).to_string(), ..Default::default() };
             let plain = Spec::new(name.parse().unwrap(), "i".to_owned(), Mode::Global, false);
             let spec = pb::ServiceSpec { labels: of_stack(), networks: ids.map(on).into(), ..plain.into() };
             pb::Service { spec: Some(spec), ..Default::default() }
         };
-        let listed = notices(&[service("moves", [2, 1]), service("shut", [1, 2])], &networks).map(|it| it.subjects);
+        let listed = notices(&[service("moves", [2, 1]), service("shut", [3, 1])], &networks).map(|it| it.subjects);
         assert_eq!(Vec::from_iter(listed), [["moves"], ["shut"]]);
     }
 }
