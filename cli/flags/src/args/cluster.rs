@@ -21,7 +21,7 @@ pub enum Swarm {
     /// Leave the cluster
     Leave(Leave),
     /// Change settings of the whole cluster
-    Update(Update),
+    Update(Box<Update>),
     /// Unlock this manager after its daemon has started
     Unlock,
     /// Show the key that unlocks managers
@@ -35,7 +35,7 @@ pub enum Cluster {
     /// Upgrade all hosts over ssh, one at a time; or only show which one is next
     Upgrade(Upgrade),
     /// Change settings of the whole cluster
-    Update(Update),
+    Update(Box<Update>),
 }
 
 #[derive(Debug, Args)]
