@@ -88,5 +88,6 @@ async fn a_host_with_a_token_learns_the_managers_address_before_it_joins() {
     let request = |secret: &str| pb::JoinRequest { secret: secret.to_owned(), ..Default::default() };
     assert_eq!(client.join(request("wrong")).await.unwrap_err().code(), Code::Unauthenticated);
     let reply = client.join(request(&stage.worker_token.secret)).await.unwrap().into_inner();
-    assert_eq!(reply, pb::Certificate { manager_addr: stage.addr.to_string(), ..Default::default() });
+    let (manager_addr, role) = (stage.addr.to_string(), pb::Role::Worker.into());
+    assert_eq!(reply, pb::Certificate { manager_addr, role, ..Default::default() });
 }
