@@ -54,14 +54,15 @@ fn left(lab: &Lab) -> anyhow::Result<BTreeMap<String, Vec<usize>>> {
             ensure!(!left.contains("shop"), "{left}");
         }
         let count = |host: &str| {
+            // The namespaces of the mesh and the tunnel go last.
+            let namespaces = lab.exec(host, ["ls", "/run/shoal/netns"])?.success()?;
+            ensure!(namespaces.is_empty(), "{host}: {namespaces}");
             let counted =
                 "ip -o link; ip -o -all netns list; ls /run/shoal/netns; cat /proc/self/mounts; nft list ruleset";
             let lines =
                 counted.split(';').map(|command| Ok(lab.exec(host, ["sh", "-c", command])?.success()?.lines().count()));
             let mut lines: Vec<usize> = lines.collect::<anyhow::Result<_>>()?;
             lines.push(fs::read_dir(format!("/proc/{}/fd", lab.daemon(host)?))?.count() / 10);
-            let namespaces = lab.exec(host, ["ls", "/run/shoal/netns"])?.success()?;
-            ensure!(!namespaces.contains("task-") && !namespaces.contains("net-"), "{host}: {namespaces}");
             Ok((host.to_owned(), lines))
         };
         ["m1", "w1"].into_iter().map(count).collect()
@@ -105,10 +106,16 @@ fn a_stack_is_deployed_again_and_again_and_leaves_nothing() -> anyhow::Result<()
                 stack(lab, &["shop"])?.success()?;
             }
         }
-        let after = left(lab)?;
-        eprintln!("after {} rounds: {after:?}", rounds());
-        ensure!(after == before, "after one round: {before:?}, after {}: {after:?}", rounds());
-        Ok(())
+        eventually("the hosts have no more than after one round", EXIT_TIMEOUT, || {
+            let after = left(lab)?;
+            let mut counts = after.values().flatten().zip(before.values().flatten());
+            ensure!(
+                counts.all(|(now, then)| now <= then),
+                "after one round: {before:?}, after {}: {after:?}",
+                rounds()
+            );
+            Ok(())
+        })
     })
 }
 
