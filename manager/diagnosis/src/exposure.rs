@@ -7,7 +7,8 @@ use shoal_common::{
     route::{Guard, Route, is_below, nearest},
     service::ServiceSpec,
 };
-use shoal_state::{Command, State};
+use shoal_state::{Command, State, table::sides};
+use std::collections::BTreeSet;
 
 /// How many ports the command in a refusal names. A range may have thousands.
 const PORTS_NAMED: usize = 8;
@@ -69,6 +70,27 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
     }
     lines.dedup();
     (!lines.is_empty()).then(|| lines.join("; "))
+}
+
+/// Why a user's rollback is refused: it would open a port again that is closed now, beside a route.
+pub fn of_rollback(before: &State, after: &State) -> Option<String> {
+    let specs = || after.services.values().map(|service| &service.spec);
+    let is_routed = |spec: &ServiceSpec| specs().any(|other| !other.routes.is_empty() && are_together(spec, other));
+    let reopened = |spec: &ServiceSpec| {
+        let now = before.services.named(spec.name.as_str()).map_or(&[][..], |it| &it.spec.publish);
+        let open = now.iter().filter(|it| it.host_ip.is_none_or(|ip| ip.is_unspecified()));
+        let open = BTreeSet::from_iter(open.map(|it| (it.protocol, it.target)));
+        let port = spec.publish.iter().find(|it| it.host_ip.is_none() && !open.contains(&(it.protocol, it.target)))?;
+        is_routed(spec).then(|| {
+            format!(
+                "the rollback would open port {} of service {} to everybody, beside a route: deploy that version instead, \
+                 with an address for the port, such as 127.0.0.1 for the hosts alone, or 0.0.0.0 and [::] for everybody",
+                port.target, spec.name
+            )
+        })
+    };
+    let changed = before.services.diff(&after.services).filter_map(|row| sides(&row)[1]);
+    changed.filter(|_| before.level >= Level::V0_5).find_map(|service| reopened(&service.spec))
 }
 
 /// Whether these are one service, or of one stack.
@@ -235,6 +257,24 @@ mod tests {
                 said.contains(expected) && said.is_empty() == expected.is_empty(),
                 "{present:?} {change:?}: {said}"
             );
+        }
+    }
+
+    #[test]
+    fn a_rollback_opens_no_port_beside_a_route() {
+        for (web, db, is_refused) in [
+            ("a.example:80", "", true),
+            ("a.example:80", "127.0.0.1", true),
+            ("a.example:80", "0.0.0.0 ::", false),
+            ("", "", false),
+        ] {
+            let mut before = cluster();
+            create(&mut before, service("shop_web", web));
+            create(&mut before, service("shop_db", db));
+            let (mut after, old) = (before.clone(), before.services.named("shop_db").unwrap());
+            let spec = Box::new(service("shop_db", "any"));
+            apply(&mut after, Command::UpdateService { service: old.id, version: old.version, spec, rollback: true });
+            assert_eq!(of_rollback(&before, &after).is_some(), is_refused, "{web}, {db}");
         }
     }
 

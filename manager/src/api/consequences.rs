@@ -4,7 +4,7 @@ use shoal_common::{
     Invalid, label,
     service::{MountSource, ServiceSpec, VolumeName},
 };
-use shoal_control::{Consequences, Intent};
+use shoal_control::{Consequences, Intent, Rollback};
 use shoal_diagnosis::exposure;
 use shoal_rt::clock;
 use shoal_state::{Command, State};
@@ -38,7 +38,11 @@ pub(super) fn check_with(
     if let Some(first) = refusals.into_iter().next() {
         return Err(first.into());
     }
-    let mut exposure = exposure::refusal(state.whole(), &after, command);
+    let mut exposure = match intent.rollback {
+        Some(Rollback::Manual) => exposure::of_rollback(state.whole(), &after),
+        Some(Rollback::Automatic) => None,
+        None => exposure::refusal(state.whole(), &after, command),
+    };
     state.redact(&mut exposure);
     exposure.map_or(Ok(warnings), |why| Err(Refusal::Exposes(why)))
 }
