@@ -179,7 +179,7 @@ try_package() {
 check_ports() {
     closing=
     is_member && [ "$level" -ge 9 ] && [ "$(level_in "$(build_of Client shoal)")" -lt 9 ] || return 0
-    closing=$("$new" closing-ports 2>&1 </dev/null) || closing="cannot tell which published ports will close: $closing"
+    closing=$("$new" closing-ports "$data" 2>&1 </dev/null) || closing="cannot tell which published ports will close: $closing"
     [ -z "$closing" ] || echo "$closing" | while read -r line; do warn "$line"; done
 }
 

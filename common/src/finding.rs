@@ -202,7 +202,7 @@ codes! {
          packets of the link shxfff";
     ModuleMissing: Warning,
         "The kernel of a host with input rules cannot apply them to each client of a published port. A port is closed to all \
-         other machines if the rules refuse an unknown client for certain, and open to all of them otherwise.",
+         other machines on a link where the rules may refuse an unknown client, and open to all of them otherwise.",
         "install the distribution's own kernel with all its modules; on Red Hat's, that includes kernel-modules-extra";
     PathBroken: Error,
         "Packets of an overlay leave one host, and do not reach the other, or do not come back.",

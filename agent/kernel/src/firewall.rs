@@ -95,8 +95,6 @@ pub(crate) fn readmits(ns: &Namespace) -> Result<(), Refusal> {
 pub struct Survey {
     /// The tables of other programs.
     pub tables: Vec<Ruleset>,
-    /// The chain of Shoal's table that translates published ports.
-    pub own: Ruleset,
     pub inlets: Inlets,
 }
 
@@ -105,8 +103,7 @@ pub fn survey() -> Result<Survey, Error> {
     let read = || {
         let runtime = tokio::runtime::Handle::current();
         let ns = Namespace::open(Ns::Host, None, netns::own()?, PathBuf::new(), &Default::default(), &runtime)?;
-        let own = ruleset::only_chain(&mut ns.filter(), nftables::INET, names::TABLE, "pre")?;
-        Ok(Survey { tables: foreign(&ns)?, own, inlets: inlets(&ns)? })
+        Ok(Survey { tables: foreign(&ns)?, inlets: inlets(&ns)? })
     };
     read().map_err(|source| Error::Observe { ns: Ns::Host, what: "firewalls", source })
 }

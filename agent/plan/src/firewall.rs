@@ -23,7 +23,7 @@ use crate::{
     op::Op,
     world::{Firewall, FirewallAccess, LinkKind, Namespace},
 };
-pub use closed::{ClosedPorts, Closure, INPUT_TABLES, Inlets, closed_ports, judges_clients, translated_ports};
+pub use closed::{ClosedPorts, Closure, INPUT_TABLES, Inlets, closed_ports, judges_clients, restricted_ports};
 pub use ports::{Port, dark_ports};
 pub use probe::{Outside, cutting_off};
 pub use rules::{Chain, Field, Hook, Rule, Ruleset, Span, Test, Verdict};

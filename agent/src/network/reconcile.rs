@@ -279,7 +279,7 @@ impl Reconciler {
             Admission::Except(_) => sees_host || is_other,
         };
         if self.first || due == Due::Everything || is_urgent {
-            other_underlay |= self.observe_input_rules().await;
+            other_underlay |= self.observe_input_rules(&assignment).await;
         }
         if self.first {
             // Until the resolver's first answer, every port counts as free, so that rules of an earlier daemon stay.

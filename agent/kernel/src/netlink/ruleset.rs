@@ -60,11 +60,6 @@ pub(crate) fn from_chain(
     read(socket, (family, table), [(found.name, found.chain)].into(), follow).map(Some)
 }
 
-/// Reads the rules of one chain, of whatever type. It has none if it does not exist.
-pub(crate) fn only_chain(socket: &mut Socket, family: u8, table: &str, chain: &str) -> Result<Ruleset, Refusal> {
-    read(socket, (family, table), [(chain.to_owned(), Chain::default())].into(), |_| false)
-}
-
 fn entry(family: u8, chain: &[u8]) -> Option<Entry> {
     const NFTA_CHAIN_TABLE: u16 = 1;
     const NFTA_CHAIN_NAME: u16 = 3;

@@ -162,7 +162,9 @@ async fn a_port_is_closed_until_its_filter_is_repaired_and_other_filters_stay() 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_kernel_that_cannot_readmit_closes_the_refused_ports_to_other_machines() {
-    let [a, b] = hosts(Admission::Except([(Ip::V4, Protocol::Tcp, 8081)].into())).await;
+    let closed = [("lan0", 8081), ("lan1", 8080)]
+        .map(|(link, port)| (link.parse().unwrap(), [(Ip::V4, Protocol::Tcp, port)].into()));
+    let [a, b] = hosts(Admission::Except(closed.into())).await;
     let [v4, v6] = addresses(1);
     assert_eq!([(v4, 8080), (v4, 8081), (v6, 8081)].map(|to| call(&b, Ns::Host, to).is_ok()), [true, false, true]);
     call(&a, task(32), (v4, 8081)).unwrap();

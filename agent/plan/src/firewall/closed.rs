@@ -7,11 +7,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     net::IpAddr,
-    ops::{Bound, RangeInclusive},
+    ops::RangeInclusive,
 };
 
 use super::{
-    Field, Hook, Port, Ruleset, Test, number_of,
+    Hook, Port, Ruleset,
     probe::outside_address,
     rules::{Packet, RuleLocation},
 };
@@ -140,22 +140,8 @@ pub fn closed_ports(
     readmits: bool,
 ) -> Vec<ClosedPorts> {
     let mut each: BTreeMap<(Protocol, Opener, bool, u16), Closure> = BTreeMap::new();
-    for (family, transport, at, port) in ports {
-        for (link, to) in arrivals(inlets, family, at) {
-            let packet = Packet {
-                hook: Hook::Input,
-                input: link.to_string(),
-                output: String::new(),
-                family,
-                transport,
-                from: Some(outside_address(family)),
-                to: Some(to),
-                source_port: Some(CLIENT_PORT),
-                port: Some(port),
-                asked_port: Some(port),
-                is_answer: false,
-                is_translated: false,
-            };
+    for asked @ (family, transport, _, port) in ports {
+        for (link, packet) in first_packets(inlets, asked) {
             let copy = readmits.then(|| packet.copy());
             for table in tables {
                 let of_copy = copy.as_ref().and_then(|copy| table.refuses(copy)).map(|place| ((place, true), true));
@@ -178,6 +164,44 @@ pub fn closed_ports(
     all
 }
 
+/// For each link, those of these ports at which the input rules may refuse an unknown client.
+pub fn restricted_ports(
+    tables: &[Ruleset],
+    ports: impl IntoIterator<Item = Port>,
+    inlets: &Inlets,
+) -> BTreeMap<LinkName, BTreeSet<(Ip, Protocol, u16)>> {
+    let mut all: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+    for port @ (family, transport, _, number) in ports {
+        for (link, packet) in first_packets(inlets, port) {
+            if tables.iter().any(|table| table.refusals(&packet).next().is_some()) {
+                all.entry(link.clone()).or_default().insert((family, transport, number));
+            }
+        }
+    }
+    all
+}
+
+/// The first packet of an unknown client, on each link.
+fn first_packets(inlets: &Inlets, (family, transport, at, port): Port) -> impl Iterator<Item = (&LinkName, Packet)> {
+    arrivals(inlets, family, at).map(move |(link, to)| {
+        let packet = Packet {
+            hook: Hook::Input,
+            input: link.to_string(),
+            output: String::new(),
+            family,
+            transport,
+            from: Some(outside_address(family)),
+            to: Some(to),
+            source_port: Some(CLIENT_PORT),
+            port: Some(port),
+            asked_port: Some(port),
+            is_answer: false,
+            is_translated: false,
+        };
+        (link, packet)
+    })
+}
+
 /// The links on which clients of a port arrive, each with the address that they ask. A floating address may be on no link yet.
 fn arrivals(inlets: &Inlets, family: Ip, at: Option<IpAddr>) -> impl Iterator<Item = (&LinkName, IpAddr)> {
     let near = at.filter(|at| inlets.values().flatten().any(|net| net.contains(at)));
@@ -187,46 +211,19 @@ fn arrivals(inlets: &Inlets, family: Ip, at: Option<IpAddr>) -> impl Iterator<It
     })
 }
 
-/// The ports that the chain `pre` of a host's table translates for other machines, as it is read back from the kernel.
-pub fn translated_ports(table: &Ruleset) -> BTreeSet<Port> {
-    let mut all = BTreeSet::new();
-    for rule in table.chains.values().flat_map(|chain| &chain.rules) {
-        let values = |of: Field| rule.tests.iter().flat_map(move |test| test.values(of));
-        // A rule for one link is that of the routing mesh.
-        if values(Field::In).next().is_some() {
-            continue;
-        }
-        let family = if values(Field::Family).next() == Some(&[super::rules::NFPROTO_IPV6]) { Ip::V6 } else { Ip::V4 };
-        let at = values(Field::Network(Field::offsets(family)[2])).find_map(|bytes| {
-            <[u8; 4]>::try_from(bytes).map(IpAddr::from).or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()
-        });
-        let single = values(Field::Transport).zip(values(Field::DestinationPort));
-        let mapped = values(Field::TransportAndPort).filter_map(|key| key.split_at_checked(4));
-        all.extend(single.chain(mapped).filter_map(|(transport, port)| {
-            let mut known = [Protocol::Tcp, Protocol::Udp, Protocol::Sctp].into_iter();
-            let transport = known.find(|it| transport.first() == Some(&number_of(*it)))?;
-            Some((family, transport, at, u16::from_be_bytes(*port.first_chunk()?)))
-        }));
-    }
-    all
-}
-
-impl Test {
-    /// The values of this field that pass the test, if it lists them.
-    fn values(&self, of: Field) -> Vec<&[u8]> {
-        match self {
-            Test::Among { field, spans, negated: false, .. } if *field == of => {
-                let values = spans.iter().map(|(first, _)| first.as_ref());
-                values.filter_map(|it| if let Bound::Included(value) = it { Some(&value[..]) } else { None }).collect()
-            }
-            Test::Among { .. } | Test::Unknown => Vec::new(),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_port_is_restricted_on_each_link_where_a_rule_may_refuse_it() {
+        let inlets = [("eth0", "192.0.2.1/24"), ("eth1", "10.0.0.1/24")];
+        let inlets = Inlets::from(inlets.map(|(link, net)| (link.parse().unwrap(), [net.parse().unwrap()].into())));
+        let saved = "*filter\n:INPUT ACCEPT [0:0]\n-A INPUT -i eth1 -p tcp --dport 80 -m set ! --match-set friends src -j DROP\n";
+        let tables = [Ruleset::of_saved("filter of iptables-legacy".to_owned(), Ip::V4, saved)];
+        let found = restricted_ports(&tables, [80, 81].map(|port| (Ip::V4, Protocol::Tcp, None, port)), &inlets);
+        assert_eq!(found, [("eth1".parse().unwrap(), [(Ip::V4, Protocol::Tcp, 80)].into())].into());
+    }
 
     #[test]
     fn each_closed_port_is_listed_with_its_links_and_the_line_that_opens_it() {

@@ -32,8 +32,8 @@ pub enum Admission {
     #[default]
     Everybody,
     ByInputRules,
-    /// The kernel cannot send a packet round. These ports are closed, because the input rules refuse an unknown client there.
-    Except(BTreeSet<(Ip, Protocol, u16)>),
+    /// The kernel cannot send a packet round. On each link these ports are closed, because the input rules may refuse a client there.
+    Except(BTreeMap<LinkName, BTreeSet<(Ip, Protocol, u16)>>),
 }
 
 /// The mark of a copy that must arrive on the link with this index.
@@ -48,34 +48,40 @@ pub(super) fn gate(
     ingress: &[Balanced],
     bridges: BTreeSet<String>,
 ) -> Vec<Rule> {
-    let (only, action) = match admission {
-        Admission::Everybody => return Vec::new(),
-        Admission::ByInputRules => (None, Action::Classify(ASKS)),
-        Admission::Except(closed) => (Some(closed), Action::Drop),
-    };
     let of_containers =
         ports.iter().map(|it| (it.host_ip.map_or(Access::Open, Access::At), it.to, it.transport, it.port));
     let of_services = ingress.iter().filter(|it| !matches!(it.access, Access::Mesh(_)));
-    let of_services = of_services.map(|it| (it.access.clone(), it.to[0], it.transport, it.port));
-    let mut all: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
-    for (access, to, transport, port) in of_containers.chain(of_services) {
-        if only.is_none_or(|closed| closed.contains(&(Ip::of(to.ip()), transport, port))) {
-            all.entry((access, to.is_ipv4())).or_default().insert((transport, port));
+    let published = of_containers.chain(of_services.map(|it| (it.access.clone(), it.to[0], it.transport, it.port)));
+    let rules = |from: &[Match], only: Option<&BTreeSet<_>>, action: Action| {
+        let mut all: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
+        for (access, to, transport, port) in published.clone() {
+            if only.is_none_or(|closed| closed.contains(&(Ip::of(to.ip()), transport, port))) {
+                all.entry((access, to.is_ipv4())).or_default().insert((transport, port));
+            }
+        }
+        let mut rules = Vec::new();
+        for ((access, is_v4), ports) in all {
+            for way in ways_in(&access, is_v4, false, false) {
+                rules.push(rule([from, &way, &[Match::Ports(ports.clone())]].concat(), action.clone()));
+            }
+        }
+        rules
+    };
+    match admission {
+        Admission::Everybody => Vec::new(),
+        Admission::ByInputRules => {
+            let mut from_outside =
+                vec![Match::NotClass(ADMITTED), Match::NotIn(Interface::Prefixed(names::HOST_LINK_PREFIX.to_owned()))];
+            from_outside.extend((!bridges.is_empty()).then_some(Match::NotIn(Interface::OneOf(bridges))));
+            let mut rules = rules(&from_outside, None, Action::Classify(ASKS));
+            rules.extend((!rules.is_empty()).then(|| rule([Match::Class(ASKS)], Action::Accept)));
+            rules
+        }
+        Admission::Except(closed) => {
+            let on = |link: &LinkName| [Match::In(Interface::Named(link.to_string()))];
+            closed.iter().flat_map(|(link, closed)| rules(&on(link), Some(closed), Action::Drop)).collect()
         }
     }
-    let mut from_outside =
-        vec![Match::NotClass(ADMITTED), Match::NotIn(Interface::Prefixed(names::HOST_LINK_PREFIX.to_owned()))];
-    from_outside.extend((!bridges.is_empty()).then_some(Match::NotIn(Interface::OneOf(bridges))));
-    let mut rules = Vec::new();
-    for ((access, is_v4), ports) in all {
-        for way in ways_in(&access, is_v4, false, false) {
-            rules.push(rule([&from_outside[..], &way, &[Match::Ports(ports.clone())]].concat(), action.clone()));
-        }
-    }
-    if only.is_none() && !rules.is_empty() {
-        rules.push(rule([Match::Class(ASKS)], Action::Accept));
-    }
-    rules
 }
 
 /// The table that copies an admitted packet, and recognises the copy. Only a table of one family can copy a packet.

@@ -122,7 +122,7 @@ fn random_rule_sets(lab: &Lab) -> anyhow::Result<()> {
 
 /// What the next release's program foretells on m1.
 fn foretold(lab: &Lab, line: &str) -> anyhow::Result<()> {
-    let said = lab.shoal("m1", ["closing-ports"])?.success()?;
+    let said = lab.shoal("m1", ["closing-ports".as_ref(), lab.data("m1")?.as_os_str()])?.success()?;
     ensure!(said.trim() == line, "{said}");
     Ok(())
 }
@@ -137,6 +137,13 @@ fn ufw(lab: &Lab) -> anyhow::Result<()> {
         WAYS / 2,
     )?;
     foretold(lab, "port 8080/tcp will close on eth0; to keep it open: ufw allow 8080/tcp")?;
+    // What is stopped now will be started again.
+    sh(lab, "m1", "shoal service create --name rests --replicas 0 -p 8090:80 page idle")?;
+    sh(lab, "m1", "shoal run -d --name stopped -p 8091:80 page idle && shoal stop -t 0 stopped")?;
+    let lines = [("8080", "8080"), ("8090-8091", "8090:8091")]
+        .map(|(ports, range)| format!("port {ports}/tcp will close on eth0; to keep it open: ufw allow {range}/tcp"));
+    foretold(lab, &lines.join("\n"))?;
+    sh(lab, "m1", "shoal service rm rests && shoal rm stopped")?;
     let said = lab.shoal("m1", ["service", "update", "web"])?;
     let closes = "of m1, w1 closes port 8080/tcp of service web to unknown clients; to admit everybody, run there: ufw allow 8080/tcp\n";
     ensure!(
