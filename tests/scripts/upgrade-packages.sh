@@ -51,7 +51,7 @@ echo "== the upgrade"
 if [ "$("$old" version --format '{{.Client.FeatureLevel}}')" -eq 8 ]; then
     check "a service without tasks has a port" "$old" service create --name rests --replicas 0 -p 8090:80 postgres:17
     on w1 nft 'table inet mine { chain input { type filter hook input priority 0; tcp dport 8090 drop; }; }' </dev/null
-    asks() { ! shoal cluster upgrade --package new >asked 2>&1 </dev/null && grep 'w1\|192.0.2.13' asked | grep 'port 8090/tcp will close'; }
+    asks() { ! shoal cluster upgrade --package new >asked 2>&1 </dev/null && grep 'ssh://c: port 8090/tcp will close' asked; }
     check "cluster upgrade names the port that a firewall will close, and stops" asks
     check "no host was changed" each sh -c "[ \"\$(shoal --version)\" = '$("$old" --version)' ]"
 fi
