@@ -179,7 +179,8 @@ try_package() {
 check_ports() {
     closing=
     is_member && [ "$level" -ge 9 ] && [ "$(level_in "$(build_of Client shoal)")" -lt 9 ] || return 0
-    closing=$("$new" closing-ports "$data" 2>&1 </dev/null) || closing="cannot tell which published ports will close: $closing"
+    # shellcheck disable=SC2086 # `cluster upgrade` sets this list
+    closing=$("$new" closing-ports "$data" ${idle_ports:-} 2>&1 </dev/null) || closing="cannot tell which published ports will close: $closing"
     [ -z "$closing" ] || echo "$closing" | while read -r line; do warn "$line"; done
 }
 

@@ -49,9 +49,9 @@ export SHOAL_CONTEXT=prod
 
 echo "== the upgrade"
 if [ "$("$old" version --format '{{.Client.FeatureLevel}}')" -eq 8 ]; then
-    check "a service without tasks has a port" "$old" service create --name rests --replicas 0 -p 8090:80 postgres:17
-    on w1 nft 'table inet mine { chain input { type filter hook input priority 0; tcp dport 8090 drop; }; }' </dev/null
-    asks() { ! shoal cluster upgrade --package new >asked 2>&1 </dev/null && grep 'ssh://c: port 8090/tcp will close' asked; }
+    check "a service without tasks has a port" "$old" service create --name rests --replicas 0 -p 8090:80 -p mode=host,published=8091,target=80 postgres:17
+    on w1 nft 'table inet mine { chain input { type filter hook input priority 0; tcp dport 8090-8091 drop; }; }' </dev/null
+    asks() { ! shoal cluster upgrade --package new >asked 2>&1 </dev/null && grep 'ssh://c: port 8090-8091/tcp will close' asked; }
     check "cluster upgrade names the port that a firewall will close, and stops" asks
     check "no host was changed" each sh -c "[ \"\$(shoal --version)\" = '$("$old" --version)' ]"
 fi

@@ -8,7 +8,10 @@ use shoal_client::{
     endpoint::ssh::Destination,
     servers::{self, SSH_LABEL, Server},
 };
-use shoal_common::{Level, NodeId};
+use shoal_common::{
+    Level, NodeId,
+    port::{ExposedPort, Publish, PublishMode},
+};
 use shoal_flags::args::cluster::Upgrade;
 use shoal_proto::pb;
 use std::{
@@ -130,7 +133,7 @@ async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         }
         false => None,
     };
-    let mut all = staged(&up, &a.package, cluster.level()).await?;
+    let mut all = staged(&up, &a.package, &idle_ports(client).await?, cluster.level()).await?;
     let level = match confirm_ports(&all, a.yes) {
         Ok(()) => one_by_one(client, &mut all, unlock_key.as_deref(), a.yes).await,
         Err(failure) => Err(failure),
@@ -174,9 +177,25 @@ async fn leave_out(down: &[pb::Node], packages: &[PathBuf]) -> Result<(), Failur
     Ok(())
 }
 
+/// The ports in host mode of the services that have no task, and so no host.
+async fn idle_ports(client: &Client) -> Result<Vec<ExposedPort>, Failure> {
+    let services = shoal_client::services::list(client, &[]).await?;
+    let ports = services.iter().filter(|it| it.running == 0).flat_map(|it| &it.spec).flat_map(|it| &it.publish);
+    let ports = ports.filter_map(|it| Publish::try_from(it.clone()).ok());
+    let open = ports.filter(|it| it.mode == PublishMode::Host && it.host_ip.is_none_or(|ip| !ip.is_loopback()));
+    Ok(open.filter_map(|it| Some(ExposedPort { number: it.published?, protocol: it.protocol })).collect())
+}
+
 /// Checks the hosts, and sends them their packages. Returns them by their ids. `level` is the cluster's feature level.
-async fn staged(nodes: &[pb::Node], packages: &[PathBuf], level: u32) -> Result<BTreeMap<String, Server>, Failure> {
-    let all = servers::examine(nodes.iter().map(destination).collect::<Result<_, _>>()?, packages, ATTENDED).await?;
+async fn staged(
+    nodes: &[pb::Node],
+    packages: &[PathBuf],
+    idle_ports: &[ExposedPort],
+    level: u32,
+) -> Result<BTreeMap<String, Server>, Failure> {
+    let all =
+        servers::examine(nodes.iter().map(destination).collect::<Result<_, _>>()?, packages, idle_ports, ATTENDED)
+            .await?;
     let problem = |(server, node): (&Server, &pb::Node)| {
         if servers::is_node(server, node) {
             let skipped = server.package_level.and_then(|next| skipped_release(level, next));

@@ -1,6 +1,7 @@
 //! One server, as root sees it through ssh: what it has, and the installation of Shoal's package.
 
 use ipnet::IpNet;
+use shoal_common::port::ExposedPort;
 use shoal_proto::pb;
 use std::{io, net::IpAddr, path::PathBuf, process::ExitStatus};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -95,8 +96,14 @@ impl Server {
         }
     }
 
-    /// Checks that Shoal can run there, and sends the first of the packages that fits. It changes nothing else.
-    pub async fn examine(to: Destination, packages: &[PathBuf], attendance: Attendance) -> Result<Self, Error> {
+    /// Checks that Shoal can run there, and sends the first of the packages that fits. It changes nothing else. `idle_ports`
+    /// count for [`Self::closing_ports`], although no task has them now.
+    pub async fn examine(
+        to: Destination,
+        packages: &[PathBuf],
+        idle_ports: &[ExposedPort],
+        attendance: Attendance,
+    ) -> Result<Self, Error> {
         let mut server = Self::new(to, attendance).await;
         let script = [FACTS, INSTALL, HOST_FACTS].concat();
         let said = server.run("cannot be used", "sh -s -- --check", script.as_bytes()).await?;
@@ -127,7 +134,7 @@ impl Server {
                 return Err(server.refused("needs Debian with systemd for a package; or install Shoal there yourself"));
             }
             (_, Some(architecture)) => {
-                let tried = server.try_package(packages, architecture).await;
+                let tried = server.try_package(packages, architecture, idle_ports).await;
                 if !server.needs_package {
                     server.clean().await;
                 }
@@ -146,9 +153,17 @@ impl Server {
         is_installed.unwrap_or(false)
     }
 
-    async fn try_package(&mut self, packages: &[PathBuf], architecture: &str) -> Result<(), Error> {
+    async fn try_package(
+        &mut self,
+        packages: &[PathBuf],
+        architecture: &str,
+        idle_ports: &[ExposedPort],
+    ) -> Result<(), Error> {
         let is_installed = self.stage(packages, architecture).await?;
-        let (line, script) = (format!("sh -s -- --check {STAGED}"), [INSTALL, PACKAGE_FACTS, START_FACT].concat());
+        let idle_ports =
+            format!("idle_ports='{}'\n", Vec::from_iter(idle_ports.iter().map(ToString::to_string)).join(" "));
+        let (line, script) =
+            (format!("sh -s -- --check {STAGED}"), [&idle_ports, INSTALL, PACKAGE_FACTS, START_FACT].concat());
         let said = self.run("cannot use the package", &line, script.as_bytes()).await?;
         self.package_level = facts(&said, "level").next().and_then(|level| level.parse().ok());
         self.closing_ports = facts(&said, "closing").map(str::to_owned).collect();
