@@ -7,7 +7,7 @@ use shoal_common::{
     route::{Guard, Route, is_below, nearest},
     service::ServiceSpec,
 };
-use shoal_state::{Command, State, table::sides};
+use shoal_state::{Command, Service, State, table::sides};
 use std::collections::BTreeSet;
 
 /// How many ports the command in a refusal names. A range may have thousands.
@@ -72,20 +72,33 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
     (!lines.is_empty()).then(|| lines.join("; "))
 }
 
-/// Why a user's rollback is refused: it would open a port again that is closed now, beside a route.
+/// Why a user's rollback is refused: it would open a port again that is closed now, beside a route. The way back from a failed
+/// version is always open.
 pub fn of_rollback(before: &State, after: &State) -> Option<String> {
+    let after = after.once_pruned();
     let specs = || after.services.values().map(|service| &service.spec);
     let is_routed = |spec: &ServiceSpec| specs().any(|other| !other.routes.is_empty() && are_together(spec, other));
+    let has_failed = |service: &Service| {
+        let stack = service.spec.labels.get(label::STACK).and_then(|it| it.parse().ok());
+        before.has_failed(service) || stack.is_some_and(|stack| before.deploy_has_failed(&stack))
+    };
     let reopened = |spec: &ServiceSpec| {
-        let now = before.services.named(spec.name.as_str()).map_or(&[][..], |it| &it.spec.publish);
-        let open = now.iter().filter(|it| it.host_ip.is_none_or(|ip| ip.is_unspecified()));
-        let open = BTreeSet::from_iter(open.map(|it| (it.protocol, it.target)));
-        let port = spec.publish.iter().find(|it| it.host_ip.is_none() && !open.contains(&(it.protocol, it.target)))?;
-        is_routed(spec).then(|| {
+        let now = before.services.named(spec.name.as_str());
+        let open =
+            now.iter().flat_map(|it| &it.spec.publish).filter(|it| it.host_ip.is_none_or(|ip| ip.is_unspecified()));
+        let open = BTreeSet::from_iter(open.map(|it| (it.protocol, it.published)));
+        let port =
+            spec.publish.iter().find(|it| it.host_ip.is_none() && !open.contains(&(it.protocol, it.published)))?;
+        (is_routed(spec) && !now.is_some_and(has_failed)).then(|| {
             format!(
-                "the rollback would open port {} of service {} to everybody, beside a route: deploy that version instead, \
-                 with an address for the port, such as 127.0.0.1 for the hosts alone, or 0.0.0.0 and [::] for everybody",
-                port.target, spec.name
+                "the rollback would open port {} of service {} to everybody, beside a route: if you want that, first run \
+                 'shoal service update {} {} {}', and name the version with --to; otherwise deploy that version with an \
+                 address for the port",
+                port.published.unwrap_or(port.target),
+                spec.name,
+                publish_add(port, "0.0.0.0"),
+                publish_add(port, "[::]"),
+                spec.name
             )
         })
     };

@@ -33,7 +33,7 @@ impl State {
 
     /// Whether the service's current version has failed: the update to it was paused, or none of its tasks runs, and
     /// one has failed or does not become ready.
-    pub(in crate::apply) fn has_failed(&self, service: &Service) -> bool {
+    pub fn has_failed(&self, service: &Service) -> bool {
         if self.level < migration::KNOWS_FAILURES || service.spec.job.is_some() {
             return false;
         }
