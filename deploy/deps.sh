@@ -100,6 +100,7 @@ missing_for_test() {
     # The guide to VPNs, on kernels with and without WireGuard.
     have wg-quick || echo wireguard-tools
     have wireguard-go || echo wireguard-go
+    have dnsmasq || echo dnsmasq-base
     # For firewalld, whose own package is only unpacked.
     have dbus-daemon || echo dbus-daemon
     for module in dbus gi nftables; do /usr/bin/python3 -c "import $module" 2>/dev/null || echo python3-$module; done

@@ -194,6 +194,22 @@ moves() {
 check "stranger leaves $from, and its new link has $address again" moves
 ask ipam ls --all red | sed 's/^/      /'
 
+echo "== a subnet grows"
+check "small: a full /29, with 4 replicas and their VIP" ask network create -d overlay --subnet 192.168.20.0/29 small
+ask service create --name many --replicas 4 --network small --update-monitor 0s demo:1 serve >/dev/null 2>&1
+grows() {
+    local before task host address shown
+    before=$(running many)
+    ask network update --subnet 192.168.20.0/24 small >/dev/null && ask service scale many=8 >/dev/null || return 1
+    ! grep -vxFf <(running many) <<<"$before" || return 1
+    read -r task host _ <<<"$before"
+    shown=$(inside "$host" "$task" ip -4 -oneline address show eth0 | grep -o '192[^ ]*/24') || return 1
+    for address in $(running many | cut -f3); do fetch "$host" "$task" "http://$address/" >/dev/null || return 1; done
+    echo "$task has $shown"
+}
+check "it grows to a /24: the same tasks run, and reach 4 new ones" grows
+ask service rm many >/dev/null
+
 echo "== a host dies"
 # Choose a host that runs a replica and is not the leader.
 leader=$(ask node ls --format json | jq -r 'select(.Raft == "leader") | .Hostname')

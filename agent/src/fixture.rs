@@ -79,6 +79,7 @@ pub(crate) fn container(id: u64) -> ContainerAssignment {
         gateways: vec![[172, 17, 0, 1].into()],
         stop_grace: ContainerSpec::DEFAULT_STOP_GRACE,
         blocks_link_local: false,
+        after: None,
         wanted: Wanted::Running,
         start: 1,
         known: RunStatus {
@@ -159,6 +160,9 @@ pub(crate) fn assignment(generation: u64, tasks: &[u64]) -> Assignment {
                 underlay: None,
                 policy: Default::default(),
                 ipv6_is_outgoing: false,
+                hosts: Default::default(),
+                named_by: None,
+                is_growing: false,
             },
         )]
         .into(),

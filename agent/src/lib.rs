@@ -54,6 +54,7 @@ mod host;
 mod kept_logs;
 mod leases;
 mod memory;
+mod name_servers;
 mod network;
 mod network_check;
 mod probes;

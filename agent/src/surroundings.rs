@@ -16,7 +16,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use crate::{Host, containers, network::progress::Converged};
+use crate::{Host, containers, name_servers, network::progress::Converged};
 
 /// How often conditions are checked, which costs one system call.
 const CONDITIONS_EVERY: Duration = Duration::from_secs(2);
@@ -76,7 +76,8 @@ pub(crate) async fn follow(
             network_read = Instant::now();
             match host.kernel().host_facts(vtep).await {
                 Ok(facts) => {
-                    (now.underlay, now.routes) = (Vec::from_iter(facts.subnets), Vec::from_iter(facts.routes));
+                    now.routes = name_servers::among(&facts.routes, &facts.subnets, host.resolver().resolv_conf());
+                    now.underlay = Vec::from_iter(facts.subnets);
                     (now.own, now.unplugged) = (facts.own, Vec::from_iter(facts.unplugged));
                 }
                 // The reconciler reports a host that has lost its address.

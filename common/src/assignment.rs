@@ -34,7 +34,7 @@ use crate::{
     lan::LanAddresses,
     mesh::{MeshConfig, MeshPeer},
     name::Labels,
-    network::{BridgeOptions, MacvlanMode},
+    network::{BridgeOptions, MacvlanMode, StaticNames},
     node::{Role, Transport},
     owner::Owner,
     policy::{Allowed, PolicyMode},
@@ -192,6 +192,14 @@ pub struct NetworkAssignment {
     /// See [`crate::network::NetworkSpec::ipv6_is_outgoing`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ipv6_is_outgoing: bool,
+    #[serde(default, skip_serializing_if = "StaticNames::is_empty")]
+    pub hosts: StaticNames,
+    /// The team whose names those are. `None`: they are root's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub named_by: Option<Owner>,
+    /// Whether the managers wait for this host to confirm the prefix of the IPv4 subnet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_growing: bool,
 }
 
 /// How a network is realised on this node.
@@ -441,6 +449,9 @@ pub struct ContainerAssignment {
     /// See [`TaskAssignment::blocks_link_local`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocks_link_local: bool,
+    /// For a sidecar that is a [member](crate::service::Member) of a group: the sidecars that must be ready before it starts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<Vec<Name>>,
 }
 
 /// A link (`--link`), with the present data of the other container.

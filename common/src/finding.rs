@@ -175,7 +175,15 @@ codes! {
         "use the full names of the services on that network, such as shop_db, or take one of them off the network";
     AddressesLow: Warning,
         "A network has allocated 90 % of a subnet. Tasks wait when no address is left.",
-        "remove tasks from the network, or move its services to a network with a larger subnet";
+        "give an overlay a larger subnet that contains this one, in its file or with: shoal network update --subnet SUBNET NAME; \
+         or remove tasks from the network";
+    GrowthWaits: Warning,
+        "A subnet has grown, and a host of the network has not confirmed that. No task gets one of the new addresses before.",
+        "bring HOST back, or remove it with: shoal node rm HOST";
+    SubnetHides: Warning,
+        "A host has a route or a name server inside the subnet of a network. The network's containers do not reach those machines.",
+        "if they need them, move the services to a network with another subnet, and keep new networks away with: shoal cluster \
+         update --default-addr-pool POOL";
     ConntrackFull: Error,
         "The kernel's table of tracked connections is 90 % full. When it is full, new connections are dropped.",
         "raise the sysctl net.netfilter.nf_conntrack_max";
@@ -246,11 +254,6 @@ codes! {
     TaskGivenUp: Error,
         "A task has ended, and the restart policy of its service allows no further attempt. Its slot stays empty.",
         "read 'shoal service logs NAME', remove the cause, then start again: shoal service update --force NAME";
-    AddressNotFixed: Note,
-        "A service has an automatic address in place of the fixed one that its file names. That one was taken or unsuitable, or \
-         the task that had it may still run on a silent host.",
-        "after a failover, the next task gets it once that host has returned or was removed: shoal service update --force NAME; \
-         otherwise remove the service, and create it again";
     TaskCompleted: Note,
         "A replica of a service that 'shoal up' has deployed has ended with exit code 0, and is not started again.",
         "if it should run for ever, give it 'restart: always' in its Compose file, and run 'shoal up'";

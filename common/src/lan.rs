@@ -1,9 +1,10 @@
-//! What a host reports about the addresses of its workloads on LANs.
+//! What a host reports about the addresses of its workloads.
 
+use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, net::IpAddr};
 
-use crate::WorkloadId;
+use crate::{NetworkId, WorkloadId};
 
 /// Addresses, each with the workload that has it.
 pub type LanAddresses = BTreeSet<(WorkloadId, IpAddr)>;
@@ -16,6 +17,9 @@ pub struct LanReport {
     pub released: LanAddresses,
     /// The addresses that no link has got, because another machine answers for them.
     pub answered: LanAddresses,
+    /// The growing subnets whose prefix all links of the host have.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub grown: BTreeSet<(NetworkId, IpNet)>,
 }
 
 impl LanReport {
@@ -23,6 +27,6 @@ impl LanReport {
     pub const MAX: usize = 256;
 
     pub fn is_empty(&self) -> bool {
-        self.released.is_empty() && self.answered.is_empty()
+        self.released.is_empty() && self.answered.is_empty() && self.grown.is_empty()
     }
 }

@@ -3,13 +3,13 @@
 use ipnet::{IpNet, Ipv4Net, Ipv6Net};
 use serde::{Deserialize, Serialize};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     net::{IpAddr, Ipv4Addr, Ipv6Addr},
     str::FromStr,
 };
 
-use crate::{Invalid, LinkName, Mtu, Name, NodeId, gateway::Exit, name::Labels, subnet::SubnetSpec};
+use crate::{Alias, Invalid, LinkName, Mtu, Name, NodeId, gateway::Exit, name::Labels, subnet::SubnetSpec};
 
 pub const TRANSIT4: Ipv4Addr = Ipv4Addr::new(240, 0, 0, 0);
 /// "shoal" in ASCII, less its first byte.
@@ -168,9 +168,20 @@ pub struct NetworkSpec {
     /// they also reach a program that listens only at 0.0.0.0.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ipv6_is_outgoing: bool,
+    #[serde(default, skip_serializing_if = "StaticNames::is_empty")]
+    pub hosts: StaticNames,
+    /// The addresses that the network's file fixes, also for services that are not deployed. No workload gets one by chance.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub spared: BTreeSet<IpAddr>,
 }
 
+/// The names that a network gives to machines outside of the cluster.
+pub type StaticNames = BTreeSet<(Alias, IpAddr)>;
+
 impl NetworkSpec {
+    /// The most static names, and the most spared addresses, of one network. Each host of the network gets all names.
+    pub const MAX_LISTED: usize = 1024;
+
     pub fn exit(&self) -> Exit {
         Exit::of(self.internal, matches!(self.driver, Driver::Macvlan(_)))
     }

@@ -3,9 +3,9 @@
 //! Logs of releases have them in this form, and `apply` reads some, so a key and its meaning never change. Only this module knows
 //! the keys. A label passes by the patterns that judge a spec's level and rights, so a new setting of the managers is a field.
 
-use std::fmt;
+use std::{collections::BTreeSet, fmt};
 
-use crate::name::Labels;
+use crate::{Invalid, label, name::Labels};
 
 /// On a volume: all services that mount it run on one host. On a service, it applies to all of its volumes and local directories.
 pub const ONE_HOST: Switch = Switch::by_presence("shoal.one-host");
@@ -64,6 +64,32 @@ pub fn of_one_off(base: &Labels) -> Labels {
     let mut own = Labels::new();
     take_over(&[ONE_HOST.key, CREATE_ONCE.0, NEVER_PULLS.key], base, &mut own);
     own
+}
+
+/// Adds the labels of a service that becomes a sidecar of another. Its paths are then those of that sidecar.
+pub fn add_of_sidecar(labels: &mut Labels, sidecar: &str, mut own: Labels) -> Result<(), Invalid> {
+    for paths in [KEEP, DISPOSABLE] {
+        paths.items(&own).for_each(|path| paths.add(labels, &format!("{sidecar}:{path}")));
+        own.remove(paths.0);
+    }
+    for paths in [GIVES_UP, SHARES, NO_SNAPSHOTS] {
+        paths.items(&own).for_each(|path| paths.add(labels, path));
+        own.remove(paths.0);
+    }
+    let created = Vec::from_iter(BTreeSet::from_iter(
+        CREATE_ONCE.items(labels).chain(CREATE_ONCE.items(&own)).map(str::to_owned),
+    ));
+    CREATE_ONCE.set(labels, &created);
+    for (key, value) in own.into_iter().filter(|(key, _)| key != CREATE_ONCE.0 && key != label::STACK_IMAGE) {
+        if *labels.entry(key.clone()).or_insert_with(|| value.clone()) != value {
+            return Err(Invalid::because(
+                "labels",
+                key,
+                "services that share a network have one value for each label under `deploy`",
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn take_over(keys: &[&str], from: &Labels, to: &mut Labels) {

@@ -92,8 +92,9 @@ impl Sight {
             allow_to: _,
             resolve_early: _,
         } = spec;
-        let sidecars =
-            sidecars.iter_mut().filter_map(|pb::Sidecar { container, name: _, resources: _ }| container.as_mut());
+        let sidecars = sidecars
+            .iter_mut()
+            .filter_map(|pb::Sidecar { container, name: _, resources: _, member: _ }| container.as_mut());
         container.iter_mut().chain(sidecars).for_each(|container| self.narrow_spec(container));
         if let Some(pb::SnapshotPolicy { before, every_ms: _, keep_ms: _, recover_after_ms: _ }) = snapshots {
             self.narrow_line(before);

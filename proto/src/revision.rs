@@ -21,6 +21,8 @@ pub const SPEC_REVISION: u32 = 5;
 
 /// The clients of 0.3 and of 0.4 both send this revision, but only those of 0.4 know fixed addresses.
 const AMBIGUOUS: u32 = 4;
+/// The highest field number of a network that the clients of 0.4 know.
+const LAST_FIXED_ADDRESS: u32 = 5;
 /// The first revision whose clients know the guards of routes, and ports at the address of a whole family.
 const KNOWS_GUARDS: u32 = 4;
 
@@ -47,7 +49,7 @@ const REVISIONS: [Known; SPEC_REVISION as usize] = [
 
 /// The fields of [`SPEC_REVISION`]. Once it is released, it moves to the list above before a field is added.
 const PRESENT: Known =
-    Known { service: 27, container: 66, mount: 23, placement: 13, update: 17, publish: 6, network: 5 };
+    Known { service: 27, container: 66, mount: 23, placement: 13, update: 17, publish: 6, network: 6 };
 
 const _: () = {
     let Known { service, container, mount, placement, update, publish, network } =
@@ -127,6 +129,7 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, re
     let known = REVISIONS[revision as usize];
     for sidecar in &mut spec.sidecars {
         let same = present.sidecars.iter().find(|other| other.name == sidecar.name);
+        sidecar.member = sidecar.member.take().or_else(|| same?.member.clone());
         if let Some((container, present)) = sidecar.container.as_mut().zip(same.and_then(|s| s.container.as_ref())) {
             complete_container(container, present, known);
         }
@@ -154,9 +157,9 @@ fn complete_service(spec: &mut pb::ServiceSpec, mut present: pb::ServiceSpec, re
             }
         }
     }
-    for attachment in spec.networks.iter_mut().filter(|_| revision != AMBIGUOUS) {
+    for attachment in &mut spec.networks {
         if let Some(same) = present.networks.iter().find(|other| other.network == attachment.network) {
-            complete(attachment, same, known.network);
+            complete(attachment, same, if revision == AMBIGUOUS { LAST_FIXED_ADDRESS } else { known.network });
         }
     }
     if revision < KNOWS_GUARDS {
@@ -239,7 +242,7 @@ mod tests {
     fn revision_4_may_do_all_but_remove_a_fixed_address() {
         let with = |network: &str, ip: &str, ip6: &str, requires_ip| {
             let (network, ip, ip6) = (network.into(), ip.into(), ip6.into());
-            let networks = vec![pb::NetworkAttachment { network, ip, ip6, requires_ip, aliases: Vec::new() }];
+            let networks = vec![pb::NetworkAttachment { network, ip, ip6, requires_ip, ..Default::default() }];
             pb::ServiceSpec { name: "web".into(), networks, ..rich() }
         };
         let present = || with("net-4", "10.0.0.9", "fd00::9", true);
@@ -277,9 +280,7 @@ mod tests {
                 "ba15643" => 1,
                 "bc1714e" => 2,
                 "580a2f8" => 3,
-                "8fdda33" => 4,
-                // It sends the ambiguous revision, but has the fields of the next.
-                "0aa9f90" => 5,
+                "8fdda33" | "0aa9f90" => 4,
                 _ => panic!("add the revision that release {release} sends"),
             };
             let api = std::fs::read_to_string(entry.path().join("api.txt")).unwrap();
@@ -297,7 +298,12 @@ mod tests {
                 publish: highest("Publish"),
                 network: highest("NetworkAttachment"),
             };
-            assert_eq!(row(revision), recorded, "revision {revision} was released with {release}, and cannot change");
+            let network = if release == "0aa9f90" { LAST_FIXED_ADDRESS } else { row(revision).network };
+            assert_eq!(
+                Known { network, ..row(revision) },
+                recorded,
+                "revision {revision} was released with {release}, and cannot change"
+            );
             compared.insert(revision);
         }
         assert!((0..REVISIONS.len()).all(|revision| compared.contains(&revision)), "{compared:?}");

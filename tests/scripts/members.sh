@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Three members of etcd form their cluster, although their health check needs its quorum: members.sh [PROGRAM]. Without
-# --resolve-early they do not. It runs in a lab, with the etcd and etcdctl of PATH, or else Debian's.
+# Three members of etcd form their cluster, although their health check needs its quorum: members.sh [PROGRAM]. By hostnames they
+# need --resolve-early. By the names of slots they need nothing, and neither do two standbys of PostgreSQL.
+# It runs in a lab, with Debian's PostgreSQL, and the etcd and etcdctl of PATH, or else Debian's.
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 if [ "$(id -u)" -ne 0 ]; then
@@ -22,8 +23,14 @@ mkdir -p "$work"/root/{bin,etc,tmp}
 cp /bin/busybox "$work/root/bin/sh"
 # Older versions of Go ask the resolver before /etc/hosts without this file.
 echo 'hosts: files dns' >"$work/root/etc/nsswitch.conf"
-for program in "$(command -v etcd)" "$(command -v etcdctl)"; do
-    cp "$program" "$work/root/bin"
+chmod 1777 "$work/root/tmp"
+echo postgres:x:999:999::/tmp:/bin/sh >"$work/root/etc/passwd"
+cp -rL --parents /usr/share/zoneinfo/UTC "$work/root"
+cp "$(command -v etcd)" "$(command -v etcdctl)" "$work/root/bin"
+postgres=usr/lib/postgresql/$(basename "$docker_files"/usr/lib/postgresql/*)
+tar -cf - -C "$docker_files" "$postgres"/{bin/{postgres,initdb,psql,pg_basebackup},lib/{plpgsql,dict_snowball,libpqwalreceiver}.so} \
+    --exclude=man usr/share/postgresql | tar -xf - -C "$work/root"
+for program in "$work"/root/bin/etcd* "$work/root/$postgres"/*/*; do
     for library in $(ldd "$program" 2>/dev/null | grep -o '/[^ ]*' || true); do
         cp --parents "$library" "$work/root"
     done
@@ -64,3 +71,63 @@ echo "ok  with it, all three are, and the VIP takes a write"
 at m1 service update --quiet --force --timeout 180s etcd >/dev/null
 [ "$(at m1 exec etcd.3 /bin/etcdctl get --print-value-only key)" = kept ]
 echo "ok  after a rolling update, the members have found each other at their new addresses"
+
+at m1 service rm etcd >/dev/null
+
+cat >"$work/etcd.yaml" <<'END'
+services:
+  db:
+    image: etcd:local
+    command: [/bin/etcd]
+    environment:
+      ETCD_NAME: "db.{{.Task.Slot}}"
+      ETCD_DATA_DIR: /tmp/etcd
+      ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
+      ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
+      ETCD_INITIAL_ADVERTISE_PEER_URLS: "http://db.{{.Task.Slot}}:2380"
+      ETCD_ADVERTISE_CLIENT_URLS: "http://db.{{.Task.Slot}}:2379"
+      ETCD_INITIAL_CLUSTER: db.1=http://db.1:2380,db.2=http://db.2:2380,db.3=http://db.3:2380
+    healthcheck: {test: [CMD, /bin/etcdctl, endpoint, health], interval: 2s, start_period: 60s, start_interval: 1s}
+    deploy: {replicas: 3}
+END
+cat >"$work/postgres.yaml" <<'END'
+services:
+  db:
+    image: etcd:local
+    user: postgres
+    environment: {SLOT: "{{.Task.Slot}}", PGDATA: /tmp/data, PGHOST: db.1, PATH: "/$POSTGRES/bin:/bin"}
+    command:
+      - sh
+      - -ec
+      - |
+        if [ $$SLOT = 1 ]; then
+          initdb --no-sync --auth trust
+          printf 'host all all all trust\nhost replication all all trust\n' >>$$PGDATA/pg_hba.conf
+        else
+          until pg_basebackup --write-recovery-conf --checkpoint fast --no-sync -D $$PGDATA; do sleep 1; done
+        fi
+        exec postgres -c 'listen_addresses=*' -c unix_socket_directories= -c jit=off -c shared_buffers=16MB
+    healthcheck: {test: [CMD, psql, -h, 127.0.0.1, -c, select], interval: 2s, start_period: 60s, start_interval: 1s}
+    deploy: {replicas: 3}
+END
+sql() { at m1 exec "$1_db.3" psql -At -h "$2" -c "$3"; }
+for verb in up deploy; do
+    for kind in etcd postgres; do
+        if [ $verb = up ]; then
+            how=(up -p "$verb$kind" -f "$work/$kind.yaml")
+        else
+            how=(stack deploy -c "$work/$kind.yaml" "$verb$kind")
+        fi
+        lab exec m1 -- env POSTGRES="$postgres" "$shoal" "${how[@]}" >"$work/log" 2>&1 || { cat "$work/log"; exit 1; }
+    done
+    at m1 exec "${verb}etcd_db.1" /bin/etcdctl --endpoints db.2:2379 put key kept >/dev/null
+    [ "$(at m1 exec "${verb}etcd_db.1" /bin/etcdctl --endpoints db.3:2379 get --print-value-only key)" = kept ]
+    echo "ok  under $verb, etcd has formed its cluster from db.1, db.2 and db.3"
+    sql "${verb}postgres" db.1 "alter system set synchronous_standby_names = '2 (*)'" >/dev/null
+    sql "${verb}postgres" db.1 'select pg_reload_conf()' >/dev/null
+    sql "${verb}postgres" db.1 'set synchronous_commit = remote_apply; create table kept as select 7' >/dev/null
+    for standby in db.2 db.3; do
+        [ "$(sql "${verb}postgres" $standby 'select *, pg_is_in_recovery() from kept')" = '7|t' ]
+    done
+    echo "ok  under $verb, PostgreSQL's standbys db.2 and db.3 have the row of db.1"
+done

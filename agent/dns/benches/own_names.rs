@@ -44,6 +44,9 @@ fn host(services: u32, tasks: u32) -> Assignment {
         underlay: None,
         policy: Default::default(),
         ipv6_is_outgoing: false,
+        hosts: Default::default(),
+        named_by: None,
+        is_growing: false,
     };
     a.networks.insert(BLUE, network);
     for s in 0..services {

@@ -36,6 +36,9 @@ fn network(name: &str, vni: u32, nets: &[&str], internal: bool) -> NetworkAssign
         underlay: None,
         policy: Default::default(),
         ipv6_is_outgoing: false,
+        hosts: Default::default(),
+        named_by: None,
+        is_growing: false,
     }
 }
 
@@ -100,6 +103,7 @@ pub(crate) fn linked(network: NetworkId, links: Vec<ContainerLink>) -> Container
         gateways: vec![],
         stop_grace: ContainerSpec::DEFAULT_STOP_GRACE,
         blocks_link_local: false,
+        after: None,
         wanted: Wanted::Running,
         start: 1,
         known: RunStatus {

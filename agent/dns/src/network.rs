@@ -27,8 +27,10 @@ use crate::{
 };
 
 mod slots;
+mod statics;
 mod tasks;
 
+use statics::Statics;
 pub(crate) use tasks::Task;
 
 pub(crate) type Services = BTreeMap<ServiceId, Arc<ServiceAssignment>>;
@@ -49,6 +51,7 @@ pub(crate) struct Network {
     /// The serving endpoints of each service.
     instances: OrdMap<(ServiceId, WorkloadId), Arc<Instance>>,
     pointers: OrdMap<IpAddr, Name>,
+    statics: Arc<Statics>,
     /// The hosts of the endpoints, computed on first use.
     hosts: OnceLock<BTreeSet<IpAddr>>,
 }
@@ -158,11 +161,15 @@ impl Network {
             names: OrdMap::new(),
             instances: OrdMap::new(),
             pointers: OrdMap::new(),
+            statics: Arc::default(),
             hosts: OnceLock::new(),
         });
         now.subnets = network.subnets.iter().map(|s| s.net).collect();
         now.ipv6_is_outgoing = network.ipv6_is_outgoing;
         now.separates_teams = matches!(&network.kind, NetworkKind::Bridge(bridge) if bridge.is_default);
+        if !now.statics.are_of(network) {
+            now.statics = Statics::of(network).into();
+        }
         now.follow_endpoints(endpoints);
         now.follow_services(services);
         now
@@ -252,10 +259,14 @@ impl Network {
 
     /// How a name counts for the container that `asks`. `None`: it does not exist for that container.
     fn rank(&self, name: &NameOwner, asks: Option<WorkloadId>) -> Option<Rank> {
-        let (giver, asker) = (self.stack_of(name.of), asks.and_then(|id| self.stack_of(OwnerId::Endpoint(id))));
+        self.rank_by(self.stack_of(name.of), name.is_dotted, asks)
+    }
+
+    fn rank_by(&self, giver: Option<&Owner>, is_dotted: bool, asks: Option<WorkloadId>) -> Option<Rank> {
+        let asker = asks.and_then(|id| self.stack_of(OwnerId::Endpoint(id)));
         let (team, own_team) = (Owner::team(giver), Owner::team(asker));
         // With a name such as pay.example.com, one team would get the connections of another.
-        if team != own_team && (self.separates_teams || (name.is_dotted && team.is_some() && own_team.is_some())) {
+        if team != own_team && (self.separates_teams || (is_dotted && team.is_some() && own_team.is_some())) {
             return None;
         }
         Some(match (giver, asker) {
@@ -318,7 +329,7 @@ impl Network {
 
     /// Looks up a name. `None` if it has no owner.
     pub(crate) fn entry(&self, name: &[u8], asks: Option<WorkloadId>) -> Option<Entry<'_>> {
-        let (rank, owners) = self.owners(name, asks)?;
+        let Some((rank, owners)) = self.owners(name, asks) else { return self.static_entry(name, asks) };
         let first = owners.first()?.of;
         let (stack, presence) = (self.stack_of(first).map(|it| &it.stack), self.presence(first, asks));
         let mut entry = Entry { rank, stack, presence, ..Entry::default() };

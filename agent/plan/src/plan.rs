@@ -10,6 +10,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
+use ipnet::IpNet;
 use shoal_common::{LinkName, tunnel::PublicKey};
 
 use crate::{
@@ -397,9 +398,12 @@ fn differences(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut St
     if want.master.is_some() && want.port != port_now {
         steps.attributes.push(Op::SetPort { ns, link: link(), port: want.port });
     }
-    for address in have.addresses.difference(&want.addresses).filter(|_| !is_settled) {
-        steps.addresses.push(Op::DelAddress { ns, link: link(), address: *address });
-    }
+    // An IPv4 address gets its new prefix first. Without the address, the kernel would delete the link's routes.
+    let stays = |old: &&IpNet| old.addr().is_ipv4() && want.addresses.iter().any(|new| new.addr() == old.addr());
+    let (last, first): (Vec<_>, Vec<_>) =
+        have.addresses.difference(&want.addresses).filter(|_| !is_settled).partition(stays);
+    let deletion = |address: &IpNet| Op::DelAddress { ns, link: link(), address: *address };
+    steps.addresses.extend(first.into_iter().map(deletion));
     for address in want.addresses.difference(&have.addresses) {
         if let LinkKind::Macvlan { parent, .. } = &want.kind {
             steps.lan_addresses.push(Op::AddLanAddress { ns, link: link(), parent: parent.clone(), address: *address });
@@ -407,6 +411,7 @@ fn differences(ns: Ns, name: &LinkName, want: &Link, have: &Link, steps: &mut St
             steps.addresses.push(Op::AddAddress { ns, link: link(), address: *address });
         }
     }
+    steps.addresses.extend(last.into_iter().map(deletion));
     if want.up != have.up {
         steps.up.push(Op::SetUp { ns, link: link(), up: want.up });
     }

@@ -51,7 +51,7 @@ impl Host {
             unplugged: facts.unplugged.into_iter().collect(),
             keys: Default::default(),
             generic: Default::default(),
-            routes: facts.routes.into_iter().collect(),
+            routes: crate::name_servers::among(&facts.routes, &facts.subnets, self.resolver().resolv_conf()),
             conditions: Vec::new(),
             supports_mesh: self.0.kernel.rewrites().await.is_ok(),
             unreached: BTreeSet::new(),

@@ -25,6 +25,8 @@ use super::{
     vanished,
 };
 use crate::containers::{self, Containers, is_alive};
+use crate::name_servers;
+use std::net::{IpAddr, Ipv4Addr};
 
 impl Tasks {
     pub(super) fn advance(
@@ -86,7 +88,13 @@ impl Tasks {
             }
             Some(Assigned::Task(_)) | None => None,
         };
-        let scope = of_stack.map(|assigned| assigned.scope(stack)).unwrap_or_default();
+        let mut scope = of_stack.map(|assigned| assigned.scope(stack)).unwrap_or_default();
+        let is_member = |id| assignment.containers.get(id).is_some_and(|it| it.after.is_some());
+        if scope.servers.is_empty() && sharing.get(&stack).into_iter().flatten().any(is_member) {
+            // A task's own servers are asked from its namespace. Some VPN clients answer on loopback.
+            scope.servers = name_servers::of(self.host.resolver().resolv_conf());
+            scope.servers.extend(scope.servers.is_empty().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST)));
+        }
         let named = scope.networks.is_empty() || life.is_served(&scope);
         let is_pod = assigned.is_some_and(Assigned::is_pod);
         let is_unwell = life.watch().is_some_and(|watch| watch.health() == Health::Unhealthy);
@@ -95,7 +103,7 @@ impl Tasks {
             goal: match assigned.map_or(Goal::Remove, |assigned| assigned.goal(container)) {
                 Goal::Run(_) if tie.end.is_some() || is_abandoned => Goal::Stop,
                 // An unhealthy sidecar is stopped, and restarts once it has ended.
-                Goal::Run(_) if is_sidecar && is_unwell => Goal::Stop,
+                Goal::Run(_) if is_sidecar && is_unwell && restart.follows(1) => Goal::Stop,
                 goal => goal,
             },
             container: there,

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::{
     assigned::Assigned,
     life::{End, Life, Tie},
-    step::{Goal, Image},
+    step::{Goal, Image, Restart},
 };
 use crate::containers::{Containers, is_alive};
 
@@ -32,16 +32,18 @@ pub(super) struct Group<'a> {
 
 impl Group<'_> {
     pub(super) fn tie(&self, id: WorkloadId) -> Tie {
-        let Some(others) = self.sharing.get(&id) else { return Tie { end: self.end(id), ..Tie::default() } };
+        let Some(others) = self.sharing.get(&id) else {
+            return Tie { end: self.end(id), waits_for: self.awaited_member(id), ..Tie::default() };
+        };
         let sidecars = || others.iter().filter_map(|id| Some((*id, self.sidecar(*id)?)));
         Tie {
             end: None,
-            waits_for: sidecars().find(|(id, _)| !self.is_ready(*id)).map(|(id, name)| {
-                match self.sidecar_problem(id) {
+            waits_for: sidecars().find(|(id, _)| !self.is_ready(*id) && self.last_exit(*id) != Some(0)).map(
+                |(id, name)| match self.sidecar_problem(id) {
                     Some(why) => format!("{name}, which {why}"),
                     None => name.to_string(),
-                }
-            }),
+                },
+            ),
             sidecar_problem: sidecars()
                 .find_map(|(id, name)| Some(format!("its sidecar {name} {}", self.sidecar_problem(id)?))),
             failure: self.failure(id),
@@ -49,10 +51,32 @@ impl Group<'_> {
         }
     }
 
+    /// The first sidecar that this member of a group waits for. So it starts, also again, only behind a VPN that works.
+    fn awaited_member(&self, id: WorkloadId) -> Option<String> {
+        let after = self.assignment.containers.get(&id)?.after.as_ref()?;
+        let others = self.sharing.get(&self.assignment.netns_owner(id))?.iter().filter(|other| !self.is_ready(**other));
+        others.filter_map(|other| self.sidecar(*other)).find(|name| after.contains(name)).map(ToString::to_string)
+    }
+
+    /// The exit code of a sidecar that its restart policy does not start again.
+    fn last_exit(&self, id: WorkloadId) -> Option<i32> {
+        let ContainerState::Exited(exit) = self.containers.get(&id)? else { return None };
+        let restart = Restart {
+            mode: self.assignment.containers.get(&id)?.spec.restart,
+            count: self.lives.get(&id)?.run.restarts,
+        };
+        (!restart.follows_exit(exit)).then_some(exit.code)
+    }
+
     /// Why a sidecar of this task cannot start.
     fn failure(&self, id: WorkloadId) -> Option<String> {
         let why = |id: &WorkloadId| {
             let (name, life) = (self.sidecar(*id)?, self.lives.get(id)?);
+            let is_needed =
+                || self.assignment.containers.get(id).is_some_and(|it| it.after.as_ref().is_some_and(Vec::is_empty));
+            if let Some(code) = self.last_exit(*id).filter(|code| *code != 0 || is_needed()) {
+                return Some(format!("its sidecar {name} has ended with {code}"));
+            }
             let why = match (&life.failure, &life.image) {
                 (Some(failure), _) => &failure.why,
                 (None, Image::Missing(why)) => why,

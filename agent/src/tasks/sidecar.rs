@@ -2,7 +2,13 @@
 //!
 //! A sidecar is failing from an exit or a failed health check until it has run for a while. So a crash loop costs one report.
 
-use shoal_common::{WorkloadId, assignment::Assignment, container::Phase, health::Health, task::TaskState};
+use shoal_common::{
+    WorkloadId,
+    assignment::Assignment,
+    container::{Phase, RestartMode},
+    health::Health,
+    task::TaskState,
+};
 use shoal_proto::convert::{Report, RunReport};
 use shoal_runtime::ContainerState;
 use tokio::time::Instant;
@@ -35,7 +41,9 @@ impl Tasks {
                 life.stability = None;
                 continue;
             }
-            let is_failing = is_failing(life, runs(id), Instant::now());
+            let is_done = matches!(containers.get(id), Some(ContainerState::Exited(exit)) if exit.code == 0)
+                && Assigned::find(assignment, *id).is_some_and(|it| it.restart() != RestartMode::Always);
+            let is_failing = !is_done && is_failing(life, runs(id), Instant::now());
             self.reports.record(Report::Container(RunReport {
                 container: *id,
                 start: 1,

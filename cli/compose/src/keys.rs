@@ -30,7 +30,6 @@ const UNLIMITED: &str = "Shoal cannot enforce this limit; remove it to run witho
 const CPUS: &str = "use deploy.resources.limits.cpus";
 const DEVICES: &str = "offer GPUs with --node-generic-resource of their hosts, and use generic_resources";
 const HOOKS: &str = "run the command from the entrypoint";
-const ADDRESSES: &str = "Shoal assigns MAC and link-local addresses";
 const OWN_NAMESPACE: &str = "each container has its own namespace";
 
 /// Keys that are normally refused, each with the value that is accepted because it restricts nothing.
@@ -176,7 +175,7 @@ pub const KEYS: &[Key] = &[
     key("services.*.logging", Driver, Done),
     key("services.*.logging.driver", Text, Done),
     key("services.*.logging.options", Pairs, Done),
-    key("services.*.mac_address", Text, Ignored(ADDRESSES)),
+    key("services.*.mac_address", Text, Done),
     key("services.*.mem_limit", Text, Done),
     key("services.*.mem_reservation", Text, Done),
     key("services.*.mem_swappiness", Text, Ignored("the hosts' settings apply")),
@@ -185,7 +184,7 @@ pub const KEYS: &[Key] = &[
     key(
         "services.*.network_mode",
         Text,
-        Differs("host works; none and the network of another service are refused; other modes have no effect"),
+        Differs("host, none and service:NAME work; container:NAME is refused; other modes have no effect"),
     ),
     key("services.*.networks", Names, Done),
     key("services.*.networks.*", Map, Done),
@@ -195,8 +194,8 @@ pub const KEYS: &[Key] = &[
     key("services.*.networks.*.interface_name", Text, Ignored("Shoal names the links of containers")),
     key("services.*.networks.*.ipv4_address", Text, Done),
     key("services.*.networks.*.ipv6_address", Text, Done),
-    key("services.*.networks.*.link_local_ips", List, Ignored(ADDRESSES)),
-    key("services.*.networks.*.mac_address", Text, Ignored(ADDRESSES)),
+    key("services.*.networks.*.link_local_ips", List, Ignored("Shoal assigns link-local addresses")),
+    key("services.*.networks.*.mac_address", Text, Done),
     key("services.*.networks.*.priority", Text, Ignored("`gw_priority` chooses the default route")),
     key("services.*.oom_kill_disable", Text, Ignored("a memory limit would stop the container for ever")),
     key("services.*.oom_score_adj", Text, Done),
@@ -309,6 +308,7 @@ pub const KEYS: &[Key] = &[
     key("networks.*.ipam.options", Pairs, Ignored("Shoal assigns the addresses")),
     key("networks.*.labels", Pairs, Done),
     key("networks.*.name", Text, Done),
+    key("networks.*.x-shoal-hosts", Hosts, Done),
     key("networks.*.x-shoal-policy", Text, Done),
     key("volumes", Named, Done),
     key("volumes.*", Object, Done),

@@ -29,9 +29,11 @@ mod emit;
 mod forms;
 #[cfg(test)]
 mod fuzz;
+mod group;
 mod indent;
 mod interpolate;
 mod keys;
+mod label;
 mod limits;
 mod literal;
 mod merge;
@@ -55,11 +57,13 @@ use std::{collections::BTreeMap, io};
 
 pub use command::CommandLine;
 pub use diagnostic::{Diagnostic, Position, Severity, Spanned};
+pub use group::{Group, unfold};
 pub use keys::KEYS;
+pub use label::service_name;
 pub use limits::MAX_FILE_BYTES;
 pub use model::*;
 pub use shape::{Key, Verdict};
-pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack, service_name};
+pub use stack::{IMAGE_LABEL, NAMESPACE_LABEL, Stack};
 
 use canonical::Directory;
 use sources::Loader;
@@ -168,6 +172,7 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         loader.report.add(excess);
         return Err(loader.report.finish());
     }
+    let mut fixed = normal::fixed_addresses(&tree);
     let inactive = normal::activate(&mut tree, around, &mut loader);
     up::outline_unchecked(tree.slot("services").keys(), &around.checked);
     match around.dialect {
@@ -181,6 +186,7 @@ pub fn load(files: &[Source], around: &Surroundings, read: &ReadFile<'_>) -> Res
         if !loader.is_up() {
             references::open_circles(project, &mut loader.report);
         }
+        project.networks.iter_mut().for_each(|(key, it)| it.value.spared = fixed.remove(key).unwrap_or_default());
         references::check(project, &mut loader.report);
     }
     match (project, loader.report.finish()) {

@@ -76,6 +76,9 @@ keys! {
         pub depends_on: BTreeMap<String, Spanned<Dependency>>,
 
         pub networks: BTreeMap<String, Spanned<Attachment>>,
+        /// Only `service:KEY` is left here. Other modes have become networks.
+        pub network_mode: Option<Spanned<String>>,
+        pub mac_address: Option<Spanned<String>>,
         pub ports: Vec<Spanned<Port>>,
         /// `PORT` or `PORT/PROTOCOL`.
         pub expose: Vec<Spanned<String>>,
@@ -152,6 +155,7 @@ keys! {
         pub aliases: Vec<Spanned<String>>,
         pub ipv4_address: Option<Spanned<String>>,
         pub ipv6_address: Option<Spanned<String>>,
+        pub mac_address: Option<Spanned<String>>,
         pub gw_priority: Option<i32>,
         /// Its place among the networks of its service, from 0. Only a [`crate::Stack`] has it.
         pub place: Option<u32> as "x-shoal place",

@@ -1,13 +1,16 @@
 //! Normalizes a project: applies profiles and files of variables, and replaces keys that have a synonym.
 
 use shoal_common::Invalid;
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+};
 
 use crate::{
     Diagnostic, Position, Source, Surroundings,
     diagnostic::error,
     dotenv::{self, Format},
-    forms,
+    forms, group,
     sources::Loader,
     tree::{Map, Node, Value},
 };
@@ -37,6 +40,7 @@ pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Load
     let of_services =
         of_services.flat_map(|mut it| Vec::from_iter(it.items().iter().filter_map(Node::as_text).map(str::to_owned)));
     let profiles: Vec<String> = around.profiles.iter().cloned().chain(named).chain(of_services).collect();
+    group::check_profiles(services, &mut loader.report);
     let mut inactive = Inactive::new();
     services.retain(|key, service| {
         let missing = missing_profile(service, &profiles);
@@ -47,6 +51,17 @@ pub(crate) fn activate(tree: &mut Node, around: &Surroundings, loader: &mut Load
         loader.report.error(&at, "no service has an active profile", "name one with --profile");
     }
     inactive
+}
+
+/// The addresses that the services fix, by the keys of their networks.
+pub(crate) fn fixed_addresses(tree: &Node) -> BTreeMap<String, Vec<IpAddr>> {
+    let mut all = BTreeMap::<_, Vec<_>>::new();
+    let services = tree.get("services").and_then(Node::as_map).into_iter().flat_map(Map::values);
+    for (network, attachment) in services.filter_map(|it| it.get("networks")?.as_map()).flatten() {
+        let own = ["ipv4_address", "ipv6_address"].map(|key| attachment.get(key)?.as_text()?.parse::<IpAddr>().ok());
+        all.entry(network.clone()).or_default().extend(own.into_iter().flatten());
+    }
+    all
 }
 
 /// Returns [`crate::Loaded::missing_dependencies`].
@@ -61,12 +76,16 @@ pub(crate) fn normalize(tree: &mut Node, inactive: &Inactive, loader: &mut Loade
         modes.extend(network_mode(service, loader));
         environment(service, loader);
         label_files(service, loader);
-        if service.get("networks").and_then(Node::as_map).is_none_or(Map::is_empty) {
+        if service.get("networks").and_then(Node::as_map).is_none_or(Map::is_empty)
+            && service.get("network_mode").is_none()
+        {
             service.slot("networks.default");
         }
-        if let Some(name) = service.take("container_name") {
-            add_alias(service, &name, loader);
-        }
+    }
+    for (key, name) in
+        Vec::from_iter(services.iter_mut().filter_map(|(key, it)| Some((key.clone(), it.take("container_name")?))))
+    {
+        add_alias(services, &key, &name, loader);
     }
     links(services, loader);
     let missing = dependencies(services, inactive, loader);
@@ -144,9 +163,12 @@ fn network_mode(service: &mut Node, loader: &mut Loader<'_>) -> Option<String> {
             service.slot("networks").slot(mode).at = node.at.clone();
             Some(mode.to_owned())
         }
-        mode if mode.starts_with("service:") || mode.starts_with("container:") => {
-            let advice = "run both in one task with `shoal service create --sidecar`; if they only share a network, \
-                          this service's traffic bypasses a VPN that the other one runs";
+        mode if mode.starts_with(group::MODE) => {
+            *service.slot("network_mode") = node;
+            None
+        }
+        mode if mode.starts_with("container:") => {
+            let advice = "add that container to the file, and write `network_mode: service:KEY`";
             loader.report.error(&node.at, format!("network_mode {mode} is not supported"), advice);
             None
         }
@@ -256,8 +278,8 @@ fn links(services: &mut Map, loader: &mut Loader<'_>) {
     for link in links.collect::<Vec<_>>().iter_mut().flat_map(|list| std::mem::take(list.items())) {
         let text = link.as_text().unwrap_or_default();
         let (name, alias) = text.split_once(':').unwrap_or((text, text));
-        match services.get_mut(name) {
-            Some(service) if alias != name => add_alias(service, &Node::text(alias, &link.at), loader),
+        match services.get(name) {
+            Some(_) if alias != name => add_alias(services, name, &Node::text(alias, &link.at), loader),
             Some(_) => {}
             // The link is a missing dependency there.
             None if loader.is_up() => {}
@@ -342,8 +364,10 @@ fn jobs(services: &mut Map, loader: &mut Loader<'_>) {
     }
 }
 
-/// Gives a service another name in all of its networks.
-fn add_alias(service: &mut Node, alias: &Node, loader: &mut Loader<'_>) {
+/// Gives a service another name in all of its networks, which may be those of another service.
+fn add_alias(services: &mut Map, key: &str, alias: &Node, loader: &mut Loader<'_>) {
+    let owner = group::owner(key, |key| group::shared_by(services.get(key)?)).to_owned();
+    let Some(service) = services.get_mut(&owner) else { return };
     for network in service.slot("networks").keys().values_mut() {
         let aliases = network.slot("aliases").items();
         if !aliases.iter().any(|other| other.as_text() == alias.as_text()) {

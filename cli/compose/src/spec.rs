@@ -7,8 +7,8 @@ use shoal_common::{
     policy::Allowed,
     port::{Publish, PublishMode},
     service::{
-        self, Amount, FixedAddresses, HOST_NETWORK, NetworkAttachment, Placement, Resources, ServiceSpec, UpdateOrder,
-        UpdatePolicy, generic::Need,
+        self, Amount, EndpointMode, FixedAddresses, HOST_NETWORK, NO_NETWORK, NetworkAttachment, Placement, Resources,
+        ServiceSpec, UpdateOrder, UpdatePolicy, generic::Need,
     },
     setting::{GIVES_UP, KEEP},
 };
@@ -37,7 +37,7 @@ impl Stack {
         let is_job = matches!(deploy.mode.value, Mode::ReplicatedJob | Mode::GlobalJob);
         let mut spec = ServiceSpec {
             labels: deploy.labels.clone(),
-            endpoint_mode: deploy.endpoint_mode,
+            endpoint_mode: deploy.endpoint_mode.unwrap_or_default(),
             container: container::spec(service, &self.project, &mut report)?,
             resources: resources(service),
             placement: placement(service)?,
@@ -85,6 +85,14 @@ impl Stack {
                 *policy = rolling(config, *policy, host_port, &mut report);
             }
         }
+        // Under Compose, the container itself has its address. A macvlan has no VIP anyway.
+        let is_overlay = |name: &str| {
+            self.project.networks.get(name).is_none_or(|it| it.driver.as_ref().is_none_or(|it| it.value != "macvlan"))
+        };
+        let is_fixed = spec.networks.iter().any(|it| it.fixed.is_required && is_overlay(&it.network));
+        if is_fixed && deploy.endpoint_mode.is_none() && spec.has_one_task() {
+            spec.endpoint_mode = EndpointMode::DnsRr;
+        }
         (spec.update.doubles, spec.update.waits_for_health) = (service.up.doubles, service.up.waits_for_health);
         spec.update.stays_on_data = service.up.stays_on_data;
         Ok((spec, report.finish()))
@@ -95,13 +103,14 @@ fn parsed<T: FromStr<Err = Invalid>>(text: &str, at: &Position) -> Result<T, Dia
     text.parse().map_err(|invalid| refusal(at, invalid))
 }
 
-/// Earlier releases accepted any text here, so one that is no address only gets a note.
-fn address<T: FromStr>(key: &str, text: &Spanned<String>, report: &mut Report) -> Option<T> {
-    let address = text.parse().ok();
-    if address.is_none() && !text.is_empty() {
-        report.note(&text.at, format!("`{key}` has no effect"), "its value is no address of that family");
-    }
-    address
+/// An empty text is no address, because it is usually a variable that is not set.
+fn address<T: FromStr>(key: &str, text: Option<&Spanned<String>>) -> Result<Option<T>, Diagnostic> {
+    let read = |text: &Spanned<String>| {
+        text.parse().map_err(|_| {
+            error(&text.at, format!("`{key}` is no address of that family"), "correct it, or remove the key")
+        })
+    };
+    text.filter(|it| !it.is_empty()).map(read).transpose()
 }
 
 fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) -> Result<(), Diagnostic> {
@@ -112,18 +121,24 @@ fn join(spec: &mut ServiceSpec<String>, service: &Service, report: &mut Report) 
         if network == "bridge" && service.networks.len() == 1 {
             continue;
         }
-        if matches!(network.as_str(), "none" | "bridge") {
-            let advice = "use an overlay network; `internal: true` cuts it off from the outside";
+        if network == "bridge" {
+            let advice = "use an overlay network";
             return Err(error(&attachment.at, format!("a service cannot use network {network} here"), advice));
         }
         let aliases = attachment.aliases.iter().map(|alias| parsed(alias, &alias.at)).collect::<Result<_, _>>()?;
-        let v4 = attachment.ipv4_address.as_ref().and_then(|text| address("ipv4_address", text, report));
-        let v6 = attachment.ipv6_address.as_ref().and_then(|text| address("ipv6_address", text, report));
-        let fixed = FixedAddresses { v4, v6, is_required: false };
+        let v4 = address("ipv4_address", attachment.ipv4_address.as_ref())?;
+        let v6 = address("ipv6_address", attachment.ipv6_address.as_ref())?;
+        let mac = attachment.mac_address.as_ref().or(service.mac_address.as_ref().filter(|_| spec.networks.is_empty()));
+        let mac = mac.filter(|it| !it.is_empty()).map(|text| parsed(text, &text.at)).transpose()?;
+        let fixed = FixedAddresses::new(v4, v6, mac);
         spec.join(NetworkAttachment { network: network.clone(), aliases, fixed });
     }
     if let Some(port) = service.ports.first().filter(|_| service.networks.contains_key(HOST_NETWORK)) {
         report.note(&port.at, "`ports` has no effect", "the program listens on the ports of its host itself");
+        spec.publish.clear();
+    }
+    if let Some(port) = service.ports.first().filter(|_| service.networks.contains_key(NO_NETWORK)) {
+        report.note(&port.at, "`ports` has no effect", "the service has no network");
         spec.publish.clear();
     }
     Ok(())

@@ -7,8 +7,9 @@ use std::{
 };
 
 use crate::{
-    Diagnostic, Position, Severity, Spanned, conflicts,
+    Diagnostic, Group, Position, Severity, Spanned, conflicts,
     diagnostic::Report,
+    label::{as_label, service_name},
     model::{MountSource, Object, Project},
 };
 
@@ -24,6 +25,7 @@ const PREDEFINED: [&str; 3] = ["host", "none", "bridge"];
 pub struct Stack {
     pub name: String,
     pub project: Project,
+    pub groups: Vec<Group>,
     pub notes: Vec<Diagnostic>,
 }
 
@@ -51,6 +53,7 @@ impl Project {
 
         let keys: BTreeSet<String> = project.services.keys().map(|key| key.to_lowercase()).collect();
 
+        let groups = Group::all(&project.services, &service_name, &mut report);
         let mut services = BTreeMap::new();
         for (key, mut service) in project.services {
             let at = service.at.clone();
@@ -63,15 +66,19 @@ impl Project {
                 );
             }
             let name = named(if name.len() < whole.len() { name } else { whole }, &at, &mut report);
-            let alias = Spanned { value: key.to_lowercase(), at: at.clone() };
+            let of_group = groups.iter().filter(|it| it.owner().key == key).flat_map(Group::aliases);
+            let aliases = [key.to_lowercase()].into_iter().chain(of_group);
+            let aliases = Vec::from_iter(aliases.map(|value| Spanned { value, at: at.clone() }));
             let this = &mut service.value;
             let mut attachments = Vec::from_iter(std::mem::take(&mut this.networks));
             attachments.sort_by_key(|(key, it)| (Reverse(it.gw_priority.unwrap_or(0)), external.contains(key)));
             for (place, (key, mut network)) in (0..).zip(attachments) {
                 let name = final_name(&network_names, &key);
                 network.value.place = Some(place);
-                if !PREDEFINED.contains(&name.as_str()) && !network.aliases.contains(&alias) {
-                    network.value.aliases.push(alias.clone());
+                for alias in aliases.iter().filter(|_| !PREDEFINED.contains(&name.as_str())) {
+                    if !network.aliases.contains(alias) {
+                        network.value.aliases.push(alias.clone());
+                    }
                 }
                 this.networks.insert(name, network);
             }
@@ -93,7 +100,7 @@ impl Project {
                 .collect();
             for rule in this.allow_from.iter_mut().filter(|rule| keys.contains(&client_of(rule))) {
                 let (client, ports) = rule.split_at(rule.find(':').unwrap_or(rule.len()));
-                rule.value = service_name(client) + &ports.to_lowercase();
+                rule.value = Group::service_of(&groups, &service_name(client)).to_owned() + &ports.to_lowercase();
             }
             for text in &mut this.routes {
                 let Some(mut route) = text.parse().ok().filter(|it: &Route| it.files().next().is_some()) else {
@@ -121,32 +128,14 @@ impl Project {
         let notes = report.finish();
         match notes.iter().any(|d| d.severity == Severity::Error) {
             true => Err(notes),
-            false => Ok(Stack { name: stack.to_owned(), project, notes }),
+            false => Ok(Stack { name: stack.to_owned(), project, groups, notes }),
         }
-    }
-}
-
-/// The name that `shoal up` gives a service. One that is too long gets its beginning, and a digest of the whole.
-pub fn service_name(stack: &str, key: &str) -> String {
-    /// This leaves room for the number of a slot.
-    const KEPT_BYTES: usize = 48;
-    let name = as_label(&format!("{stack}_{key}"));
-    // FNV-1a. It must never change, because a service with another name has other data.
-    let digest = name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
-    match name.get(..KEPT_BYTES).filter(|_| name.len() > 63) {
-        Some(kept) => format!("{kept}-{digest:08x}"),
-        None => name,
     }
 }
 
 /// The service that a rule of `x-shoal-allow-from` names.
 pub(crate) fn client_of(rule: &str) -> String {
     rule.split_once(':').map_or(rule, |(service, _)| service).to_lowercase()
-}
-
-/// The name of a service or a network in the cluster. It must be one DNS label in lower case.
-fn as_label(name: &str) -> String {
-    name.to_lowercase().replace('.', "-")
 }
 
 /// Checks the name of a service or a network, and notes if it changes.

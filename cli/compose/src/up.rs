@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     Source, Surroundings,
     canonical::{CREATED, HOME, LOCAL, PWD},
-    command, normal,
+    command, group, normal,
     sources::Loader,
     tree::{Map, Node, Value},
 };
@@ -103,6 +103,8 @@ pub(crate) fn outline_unchecked(services: &mut Map, checked: &[String]) {
     while let Some(key) = open.pop() {
         let Some(service) = services.get(&key).filter(|_| needed.insert(key.clone())) else { continue };
         open.extend(service.get("depends_on").and_then(Node::as_map).into_iter().flat_map(Map::keys).cloned());
+        open.extend(group::shared_by(service).map(str::to_owned));
+        open.extend(services.iter().filter(|(_, it)| group::shared_by(it) == Some(&key)).map(|(key, _)| key.clone()));
     }
     for (_, service) in services.iter_mut().filter(|(key, _)| !needed.contains(*key)) {
         service.keys().retain(|key, _| matches!(key.as_str(), "volumes" | "networks" | "profiles"));
@@ -173,6 +175,10 @@ fn start_first(service: &mut Node) {
     let has = |node: &Node, key: &str, value: &str| node.get(key).and_then(Node::as_text) == Some(value);
     let writes = |mount: &Node| !has(mount, "type", "tmpfs") && !has(mount, "read_only", "true");
     if !any("x-shoal-routes", &|_| true) || any("volumes", &writes) || any("ports", &|port| has(port, "mode", "host")) {
+        return;
+    }
+    let mut attachments = service.get("networks").and_then(Node::as_map).into_iter().flat_map(Map::values);
+    if service.get("mac_address").is_some() || attachments.any(|it| it.get("mac_address").is_some()) {
         return;
     }
     let is_open = |key: &str| service.get(&format!("deploy.update_config.{key}")).is_none();

@@ -56,6 +56,8 @@ pub fn spec(c: &Create) -> Result<pb::NetworkSpec, Usage> {
         encrypted: options.encrypted,
         host_access: options.host_access,
         ipv6_is_outgoing: false,
+        hosts: c.host_add.clone(),
+        spared: Default::default(),
     };
     // Check the spec as the managers will. Node ids are not known here, so any node passes.
     network_spec(spec.clone(), |_| Ok::<_, Invalid>(NodeId(1)))?;

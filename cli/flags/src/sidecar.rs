@@ -32,7 +32,12 @@ pub(super) fn sidecar(Words(words): &Words) -> Result<Sidecar, Usage> {
              and the like",
         ));
     }
-    Ok(Sidecar { name, container: run::container(&create)?, resources: spec.resources.unwrap_or_default().try_into()? })
+    Ok(Sidecar {
+        name,
+        container: run::container(&create)?,
+        resources: spec.resources.unwrap_or_default().try_into()?,
+        member: None,
+    })
 }
 
 #[cfg(test)]

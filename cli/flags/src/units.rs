@@ -4,7 +4,7 @@ pub use shoal_common::parse::{bytes, cpus, duration, ip, pids, subnet};
 use shoal_common::{
     Timestamp,
     port::Protocol,
-    service::{FixedAddresses, HOST_NETWORK, ReplaceAfter},
+    service::{FixedAddresses, HOST_NETWORK, NO_NETWORK, ReplaceAfter},
 };
 use std::{
     net::{Ipv4Addr, Ipv6Addr},
@@ -82,17 +82,19 @@ pub fn attachment(s: &str) -> Result<Attachment, String> {
             Some(("gw-priority", v)) => {
                 out.gw_priority = v.parse().map_err(|_| "gw-priority: expected a whole number")?
             }
-            Some((k @ ("driver-opt" | "mac-address"), _)) => {
-                return Err(format!("{k} is not supported for services yet"));
-            }
+            Some(("mac-address", v)) => out.fixed.mac = Some(v.parse().map_err(|why| format!("{why}"))?),
+            Some(("driver-opt", _)) => return Err("driver-opt is not supported for services yet".to_owned()),
             Some(_) | None => {
-                return Err("expected NAME, or name=NAME,alias=ALIAS,ip=ADDRESS,ip6=ADDRESS,gw-priority=N".to_owned());
+                return Err(
+                    "expected NAME, or name=NAME,alias=ALIAS,ip=ADDRESS,ip6=ADDRESS,mac-address=MAC,gw-priority=N"
+                        .to_owned(),
+                );
             }
         }
     }
-    out.fixed.is_required = !out.fixed.is_unset();
-    if out.fixed.is_required && out.network == HOST_NETWORK {
-        return Err("a task on the host's network has no address of its own".to_owned());
+    out.fixed = FixedAddresses::new(out.fixed.v4, out.fixed.v6, out.fixed.mac);
+    if !out.fixed.is_unset() && [HOST_NETWORK, NO_NETWORK].contains(&out.network.as_str()) {
+        return Err(format!("a task on the network {} has no address of its own", out.network));
     }
     if out.network.is_empty() { Err("name=NAME is missing".to_owned()) } else { Ok(out) }
 }

@@ -28,6 +28,20 @@ pub(super) async fn run(daemon: &Connection, a: &Logs) -> Result<(), Failure> {
     print(stream, &a.lines, note_waiting(&client, &a.service)).await
 }
 
+/// Like [`of_services`], and also the lines of these sidecars, each with its service or slot.
+pub(super) async fn of_parts(
+    daemon: &Connection,
+    own: Vec<String>,
+    sidecars: Vec<(String, String)>,
+    lines: &Lines,
+) -> Result<(), Failure> {
+    let sidecars =
+        Vec::from_iter(sidecars.into_iter().map(|(service, sidecar)| Logs { lines: lines.clone(), sidecar, service }));
+    let own =
+        async { if own.is_empty() && !sidecars.is_empty() { Ok(()) } else { of_services(daemon, own, lines).await } };
+    tokio::try_join!(own, try_join_all(sidecars.iter().map(|it| run(daemon, it)))).map(drop)
+}
+
 /// Prints the lines of several services in the order of time. A name may also be that of a slot.
 pub(super) async fn of_services(daemon: &Connection, services: Vec<String>, lines: &Lines) -> Result<(), Failure> {
     let each = |service: &String| Logs { lines: lines.clone(), sidecar: String::new(), service: service.clone() };

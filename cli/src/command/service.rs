@@ -8,7 +8,7 @@ use shoal_client::{
     services::{self, list},
 };
 use shoal_common::service::UpdateState;
-use shoal_common::{NetworkId, ServiceId, service::HOST_NETWORK};
+use shoal_common::{NetworkId, ServiceId, service::HOST_NETWORK, service::NO_NETWORK};
 use shoal_docker::service::{Row, inspected, row, update_note};
 use shoal_flags::{
     args::{
@@ -182,7 +182,7 @@ async fn update(client: &Client, u: &Update) -> Result<(), Failure> {
     warn_of_hostname(u.settings.hostname.as_deref());
     // The spec has networks by id; the user may have typed names.
     let (mut networks_gone, named): (Vec<_>, Vec<_>) =
-        u.network_rm.iter().cloned().partition(|name| name == HOST_NETWORK);
+        u.network_rm.iter().cloned().partition(|name| name == HOST_NETWORK || name == NO_NETWORK);
     if !named.is_empty() {
         networks_gone.extend(
             shoal_client::networks::list(client, &named, "").await?.iter().map(|n| NetworkId(n.id).to_string()),

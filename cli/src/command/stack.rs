@@ -8,6 +8,7 @@ mod default_route;
 mod deploy;
 mod files;
 mod find;
+mod groups;
 mod history;
 mod plan;
 mod quota;
@@ -100,6 +101,8 @@ async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, F
     let commit = history::commit(files.directory());
     let mut request = pb::DeployStackRequest { commit, prune: a.prune, keeps_unnamed: Some(false), ..request };
     let present = shoal_client::services::list(client, &[]).await?;
+    groups::check(client, &stack, &request, &present).await?;
+    let present = groups::unfolded(&stack.name, &present);
     if request.services.iter().any(|spec| spec.networks.len() > 1) {
         let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
         out::warnings(&default_route::check(&stack, &request, &present, &networks).map_err(files::failed)?);
@@ -107,5 +110,5 @@ async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, F
     if a.resolve_image != "never" {
         pin(client, &mut request, &present, &|_| Resolve::of_flag(&a.resolve_image)).await?;
     }
-    Ok(request)
+    groups::folded(&stack.groups, request)
 }

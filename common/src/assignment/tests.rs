@@ -10,6 +10,9 @@ fn at(generation: u64, networks: &[(u64, u32)]) -> Assignment {
         underlay: None,
         policy: Default::default(),
         ipv6_is_outgoing: false,
+        hosts: Default::default(),
+        named_by: None,
+        is_growing: false,
     };
     Assignment {
         generation: Generation(generation),

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-use crate::{Alias, NetworkId};
+use crate::{Alias, MacAddr, NetworkId};
 
 /// A network that the tasks of a service join, and the service's additional names in it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,11 +29,18 @@ impl<N> NetworkAttachment<N> {
 pub struct FixedAddresses {
     pub v4: Option<Ipv4Addr>,
     pub v6: Option<Ipv6Addr>,
-    /// Whether an automatic address must not stand in for them. Stack files allow that, because earlier releases ignored their keys.
+    /// Only stack files that release 0.4 has deployed leave this unset. An automatic address may then stand in for these.
     pub is_required: bool,
+    /// The MAC address of the service's only task.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mac: Option<MacAddr>,
 }
 
 impl FixedAddresses {
+    pub fn new(v4: Option<Ipv4Addr>, v6: Option<Ipv6Addr>, mac: Option<MacAddr>) -> Self {
+        Self { v4, v6, is_required: v4.is_some() || v6.is_some(), mac }
+    }
+
     pub fn is_unset(&self) -> bool {
         *self == Self::default()
     }

@@ -1,6 +1,6 @@
 //! Refuses settings of a service that contradict each other.
 
-use super::{HOST_NETWORK, ServiceSpec};
+use super::{HOST_NETWORK, NO_NETWORK, ServiceSpec};
 use crate::{Invalid, route};
 
 impl ServiceSpec<String> {
@@ -36,26 +36,30 @@ impl ServiceSpec<String> {
     }
 
     fn check_networks(&self) -> Result<(), Invalid> {
-        if self.networks.iter().any(|attachment| attachment.network == "none") {
-            return Err(Invalid::because(
-                "network",
-                "none",
-                "every task needs a network; use an internal overlay to isolate it",
-            ));
+        if let Some(mac) = self.networks.iter().find_map(|it| it.fixed.mac).filter(|_| !self.has_one_task()) {
+            let why = "only one task can have it, which needs one replica, and the order stop-first for updates and rollbacks";
+            return Err(Invalid::because("mac-address", mac, why));
         }
-        if !self.container.tuning.host.network {
+        let (is_host, is_none) = (self.container.tuning.host.network, self.container.tuning.has_no_network);
+        if !is_host && !is_none {
             return Ok(());
         }
+        let used = if is_host { HOST_NETWORK } else { NO_NETWORK };
+        let other = self.networks.first().map(|other| other.network.clone());
         let conflicts = [
-            ("network", self.networks.first().map(|other| other.network.clone()), "no other network"),
+            ("network", other.or((is_host && is_none).then(|| NO_NETWORK.to_owned())), "no other network"),
             ("publish", self.publish.first().map(|port| port.target.to_string()), "no published ports"),
             ("route", self.routes.first().map(ToString::to_string), "no routes"),
-            ("sidecar", self.sidecars.first().map(|sidecar| sidecar.name.to_string()), "no sidecars"),
-            ("sysctl", self.container.tuning.network_sysctl().map(str::to_owned), "no net.* settings"),
+            ("sidecar", self.sidecars.first().filter(|_| is_host).map(|it| it.name.to_string()), "no sidecars"),
+            (
+                "sysctl",
+                self.container.tuning.network_sysctl().filter(|_| is_host).map(str::to_owned),
+                "no net.* settings",
+            ),
         ];
         match conflicts.into_iter().find_map(|(field, value, expected)| Some((field, value?, expected))) {
             Some((field, value, expected)) => {
-                Err(Invalid::new(field, value, format!("{expected}, because the tasks use the network {HOST_NETWORK}")))
+                Err(Invalid::new(field, value, format!("{expected}, because the tasks use the network {used}")))
             }
             None => Ok(()),
         }

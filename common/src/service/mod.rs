@@ -13,6 +13,7 @@ mod placement;
 mod requested;
 mod resources;
 mod restart;
+pub(crate) mod restart_mode;
 mod sidecar;
 mod snapshots;
 mod stop;
@@ -36,10 +37,10 @@ pub use mount::{
 pub use names::CAPABILITIES;
 pub use order::{DEPENDENCY_START_TIME, Milestone};
 pub use placement::{Constraint, ConstraintKey, Placement, Preference, ReplaceAfter};
-pub use requested::HOST_NETWORK;
+pub use requested::{HOST_NETWORK, NO_NETWORK};
 pub use resources::{Amount, Resources};
 pub use restart::{RestartCondition, RestartPolicy};
-pub use sidecar::Sidecar;
+pub use sidecar::{Member, Sidecar};
 pub use snapshots::SnapshotPolicy;
 pub use tuning::{Device, HostNamespaces, Tuning, Ulimit};
 pub use update::{FailureAction, FailureRatio, UpdateOrder, UpdatePolicy, UpdateState};
@@ -121,8 +122,9 @@ impl ServiceSpec {
             routes: _,
             snapshots: _,
         } = self;
-        // A task keeps its addresses, whichever the spec names.
-        let joined = |NetworkAttachment { network, aliases, fixed: _ }: &NetworkAttachment| (*network, aliases.clone());
+        // Only the state knows whether a task has the IP addresses that the spec names.
+        let joined =
+            |NetworkAttachment { network, aliases, fixed }: &NetworkAttachment| (*network, aliases.clone(), fixed.mac);
         let next = &*next.with_live_files_of(self);
         // The endpoint mode decides whether a fixed address is that of the task.
         (*endpoint_mode != next.endpoint_mode && networks.iter().chain(&next.networks).any(|it| !it.fixed.is_unset()))
@@ -166,6 +168,12 @@ impl<N> ServiceSpec<N> {
     /// The container of a task, and its sidecars.
     pub fn containers(&self) -> impl Iterator<Item = &ContainerSpec> {
         [&self.container].into_iter().chain(self.sidecars.iter().map(|sidecar| &sidecar.container))
+    }
+
+    /// Whether the service never has two tasks that should run.
+    pub fn has_one_task(&self) -> bool {
+        matches!(self.mode, Mode::Replicated { replicas: 0 | 1 })
+            && [self.update, self.rollback].iter().all(|policy| policy.order == UpdateOrder::StopFirst)
     }
 
     /// Whether clients expect the service to go on, so that an exit with 0 is no completion. A database publishes no port, but a

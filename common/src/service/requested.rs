@@ -5,6 +5,8 @@ use crate::{Invalid, Name};
 
 /// The name that stands for the network of each task's host.
 pub const HOST_NETWORK: &str = "host";
+/// The name that stands for no network at all.
+pub const NO_NETWORK: &str = "none";
 
 impl ServiceSpec<String> {
     pub fn new(name: Name, image: String, mode: Mode, is_job: bool) -> Self {
@@ -33,16 +35,18 @@ impl ServiceSpec<String> {
         }
     }
 
-    /// Adds a network. The host's network is not an object of the cluster, so it becomes a setting of the container.
+    /// Adds a network. `host` and `none` are no objects of the cluster, so they become settings of the container.
     pub fn join(&mut self, attachment: NetworkAttachment<String>) {
         match attachment.network.as_str() {
             HOST_NETWORK => self.container.tuning.host.network = true,
+            NO_NETWORK => self.container.tuning.has_no_network = true,
             _ => self.networks.push(attachment),
         }
     }
 
     pub fn leave(&mut self, network: &str) {
         self.container.tuning.host.network &= network != HOST_NETWORK;
+        self.container.tuning.has_no_network &= network != NO_NETWORK;
         self.networks.retain(|attachment| attachment.network != network);
     }
 

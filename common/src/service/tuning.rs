@@ -39,6 +39,9 @@ pub struct Tuning {
     pub memory_swap_bytes: Option<u64>,
     #[serde(default, skip_serializing_if = "HostNamespaces::is_none")]
     pub host: HostNamespaces,
+    /// Applies only to tasks: they have no link but loopback.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_no_network: bool,
 }
 
 /// The namespaces that a container shares with its host.

@@ -1,5 +1,5 @@
 //! Addresses that have two holders where their packets are delivered, because an earlier release gave them out or a host has
-//! got one since. And hosts that lack an address on a network with host access.
+//! got one since. Subnets that hide other machines, or wait to grow. And hosts that lack an address on a network with host access.
 
 use shoal_common::{WorkloadId, finding::Code};
 use shoal_proto::pb;
@@ -14,12 +14,39 @@ pub(crate) fn findings(state: &State, rights: Rights<'_>) -> Vec<pb::Finding> {
         let doubled = on_lan(state, network).into_iter().chain(shared_macs(state, network));
         found.extend(doubled.map(|message| finding(Code::AddressDoubled, message)));
         found.extend(overlap(state, network).map(|message| finding(Code::BridgesOverlap, message)));
+        found.extend(hidden(state, network).map(|message| finding(Code::SubnetHides, message)));
+        for node in state.unconfirmed_hosts(network) {
+            let message = format!("the host has not confirmed the subnet {}", network.pools[0].subnet().net);
+            found.push(pb::Finding::new(
+                Code::GrowthWaits.as_str(),
+                &state.hostname(node),
+                network.name().as_str(),
+                message,
+            ));
+        }
         for (node, why) in state.hosts_without_access(network) {
             let (code, message) = (Code::HostAccessMissing.as_str(), format!("the host has no address there: {why}"));
             found.push(pb::Finding::new(code, &state.hostname(node), network.name().as_str(), message));
         }
     }
     found
+}
+
+/// The first route or name server of a host that lies inside a subnet of an overlay. With host access, the name server may be a
+/// container. An internal network reaches no such machine anyway.
+fn hidden(state: &State, network: &Network) -> Option<String> {
+    let is_own = |to| network.spec.host_access && state.is_name_server(to);
+    let hosts = state.nodes.values().filter(|it| !it.left && network.vni.is_some() && !network.spec.internal);
+    let mut routes = hosts.flat_map(|node| node.description.routes.iter().map(move |to| (node, to)));
+    routes.find_map(|(node, to)| {
+        let net = network.subnets().find(|it| it.net.contains(to) && !is_own(to))?.net;
+        let what = if state.is_name_server(to) {
+            format!("the name server {}", to.addr())
+        } else {
+            format!("a route to {to}")
+        };
+        Some(format!("{} has {what}, inside the subnet {net}", node.description.hostname))
+    })
 }
 
 fn endpoints<'a>(

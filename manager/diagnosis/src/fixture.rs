@@ -41,6 +41,8 @@ pub(crate) fn cluster() -> State {
         encrypted: None,
         host_access: false,
         ipv6_is_outgoing: false,
+        hosts: Default::default(),
+        spared: Default::default(),
         name: "blue".parse().unwrap(),
         driver: Driver::Overlay,
         subnets: vec![],

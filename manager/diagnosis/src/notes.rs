@@ -9,17 +9,7 @@ use std::collections::BTreeMap;
 pub(crate) fn of_service(state: &State, service: &Service) -> impl Iterator<Item = pb::Finding> {
     let note = |code: Code, message| pb::Finding::new(code.as_str(), "", service.spec.name.as_str(), message);
     let completed = completed(state, service).map(|message| note(Code::TaskCompleted, message));
-    let automatic = automatic(state, service).map(|message| note(Code::AddressNotFixed, message));
-    [completed, automatic].into_iter().flatten()
-}
-
-/// The first fixed address that the service lacks.
-fn automatic(state: &State, service: &Service) -> Option<String> {
-    service.spec.networks.iter().find_map(|it| {
-        let (ip, unmet) =
-            it.fixed.addresses().find_map(|ip| Some((ip, state.unmet_address(service, it.network, ip)?)))?;
-        Some(unmet.described(&service.spec.name, state.networks.get(&it.network)?.name(), ip))
-    })
+    completed.into_iter()
 }
 
 /// A file that says `restart: "no"` expects the end.
@@ -40,29 +30,13 @@ fn completed(state: &State, service: &Service) -> Option<String> {
 mod tests {
     use shoal_common::{
         NodeId,
-        service::{EndpointMode, Mode},
+        service::Mode,
         task::{Slot, TaskState},
     };
     use shoal_state::{Command, TaskReport};
-    use std::net::IpAddr;
 
     use super::*;
-    use crate::fixture::{BLUE, apply, cluster, create, spec, start};
-
-    #[test]
-    fn a_service_without_its_fixed_address_is_named() {
-        for mode in [EndpointMode::Vip, EndpointMode::DnsRr] {
-            let (mut state, mut spec) = (cluster(), spec(Mode::Replicated { replicas: 1 }));
-            let IpAddr::V4(free) = state.networks[&BLUE].pools[0].clone().take().unwrap() else { panic!() };
-            (spec.endpoint_mode, spec.networks[0].fixed.v4) = (mode, Some(free));
-            for (name, notes) in [("first", 0), ("second", 1)] {
-                spec.name = name.parse().unwrap();
-                let id = create(&mut state, spec.clone());
-                start(&mut state, id, Slot::Replica(1), 2);
-                assert_eq!(of_service(&state, &state.services[&id]).count(), notes, "{mode} {name}");
-            }
-        }
-    }
+    use crate::fixture::{apply, cluster, create, spec, start};
 
     #[test]
     fn a_replica_of_a_project_that_has_ended_with_0_is_named_unless_its_file_expects_that() {

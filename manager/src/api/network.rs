@@ -1,8 +1,13 @@
 //! Creates, lists, changes and removes networks.
 
+use ipnet::Ipv4Net;
 use shoal_common::{Invalid, NetworkId, name::Labels, network::NetworkSpec, node::Role, task::Endpoint, user::Right};
 use shoal_diagnosis::policy::warnings;
-use shoal_proto::{Call, convert::network_spec, pb};
+use shoal_proto::{
+    Call,
+    convert::{network_spec, static_names},
+    pb,
+};
 use shoal_state::{
     Command, Network, Object, Rejection, Reply, State,
     command::{MtuChoice, NetworkChange},
@@ -129,13 +134,32 @@ pub(super) async fn update(
 }
 
 fn change_of(network: &Network, asked: pb::NetworkChange) -> Result<NetworkChange, Invalid> {
-    let pb::NetworkChange { labels_add, labels_remove, attachable, mtu, encrypted } = asked;
+    let pb::NetworkChange { labels_add, labels_remove, attachable, mtu, encrypted, subnet, hosts_add, hosts_remove } =
+        asked;
     if let Some(value) = labels_add.get("") {
         return Err(Invalid::new("label", format!("={value}"), "a label that has a key"));
     }
     let mtu =
         mtu.map(|bytes| if bytes == 0 { Ok(MtuChoice::Automatic) } else { bytes.try_into().map(MtuChoice::Bytes) });
-    let change = NetworkChange { labels_add, labels_remove, attachable, mtu: mtu.transpose()?, encrypted };
+    let base = |net: &Ipv4Net| net.trunc() == *net;
+    let wrong = || Invalid::new("subnet", &subnet, "an IPv4 subnet that contains the present one, such as 10.0.0.0/22");
+    let subnet = (!subnet.is_empty()).then(|| subnet.parse().ok().filter(base).ok_or_else(wrong)).transpose()?;
+    let known = |name: &String| {
+        let found = network.spec.hosts.iter().find(|(own, _)| own.as_str().eq_ignore_ascii_case(name));
+        found.map(|(own, _)| own.clone()).ok_or_else(|| Invalid::new("host", name, "a static name of the network"))
+    };
+    let (hosts_add, hosts_remove) =
+        (static_names(&hosts_add)?, hosts_remove.iter().map(known).collect::<Result<_, _>>()?);
+    let change = NetworkChange {
+        labels_add,
+        labels_remove,
+        attachable,
+        mtu: mtu.transpose()?,
+        encrypted,
+        subnet,
+        hosts_add,
+        hosts_remove,
+    };
     let size = |labels: &Labels| labels.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>();
     let bytes = size(&change.applied_to(&network.spec).labels);
     if bytes > LABELS_MAX_BYTES.max(size(&network.spec.labels)) {

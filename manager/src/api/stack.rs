@@ -272,7 +272,9 @@ fn releases(state: &State, name: &Name, stack: &Stack) -> Vec<pb::Release> {
 fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> Result<StackSpec, Refusal> {
     asked.complete(|name| state.find_service(name).map(|service| service.spec.clone().into()));
     let mut networks = Vec::new();
-    for network in asked.networks {
+    for mut network in asked.networks {
+        // Hosts of 0.4 could not read them, and the file works without.
+        network.spared.retain(|_| state.level >= Level::V0_5);
         networks.push(network_spec(network, |name| Ok::<_, Refusal>(find::node(state, name)?.id))?);
     }
     let file = |file: pb::StackFile| -> Result<FileSpec, Invalid> {
@@ -281,8 +283,12 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
     };
     let files = asked.files.into_iter().map(file).collect::<Result<_, _>>()?;
     let mut services = Vec::new();
-    for service in asked.services {
+    for mut service in asked.services {
         let name = service.name.clone();
+        // A deploy that prunes repeats the present specs of the services that it leaves alone.
+        if !asked.omitted_services.contains(&name) {
+            service.networks.iter_mut().for_each(|it| it.requires_ip = true);
+        }
         // `resolve` gives each network a placeholder id. The real networks replace the placeholders below.
         let found = RefCell::new(Vec::new());
         let resolve = |name: &str| -> Result<NetworkId, Rejection> {

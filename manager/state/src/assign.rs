@@ -75,6 +75,9 @@ pub(crate) fn network_assignment(state: &State, network: &Network, node: NodeId)
         underlay: state.visible().underlay(network.id).filter(|_| is_overlay),
         policy: state.policy_of(network.id),
         ipv6_is_outgoing: network.spec.ipv6_is_outgoing,
+        hosts: network.spec.hosts.clone(),
+        named_by: network.named_by.clone(),
+        is_growing: network.is_growing(),
     })
 }
 
@@ -101,13 +104,14 @@ pub(crate) fn container_assignment(state: &State, container: &Container) -> Cont
         start: container.start,
         known: container.status.clone(),
         blocks_link_local: container.blocks_link_local,
+        after: None,
     }
 }
 
 /// A sidecar is a container that shares the network of its task. Its host decides when it runs, and reports only whether
 /// it is failing.
 pub(crate) fn sidecar_assignment(task: &Task, sidecar: &Sidecar) -> ContainerAssignment {
-    let Sidecar { name, container, resources } = sidecar.clone();
+    let Sidecar { name, container, resources, member } = sidecar.clone();
     ContainerAssignment {
         created: task.created,
         endpoints: Vec::new(),
@@ -116,6 +120,7 @@ pub(crate) fn sidecar_assignment(task: &Task, sidecar: &Sidecar) -> ContainerAss
         gateways: Vec::new(),
         stop_grace: container.stop_grace,
         blocks_link_local: task.blocks_link_local,
+        after: member.as_ref().map(|it| it.after.clone()),
         wanted: Wanted::Running,
         start: 1,
         known: RunStatus {
@@ -136,7 +141,7 @@ pub(crate) fn sidecar_assignment(task: &Task, sidecar: &Sidecar) -> ContainerAss
             networking: Networking::Of(task.id),
             ports: Vec::new(),
             exposed: BTreeSet::new(),
-            restart: RestartMode::Always,
+            restart: member.as_ref().map_or(RestartMode::Always, |it| it.restart),
             auto_remove: false,
             links: Vec::new(),
             kind: Kind::Sidecar,

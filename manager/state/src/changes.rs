@@ -163,7 +163,8 @@ impl State {
                     touched.networks.insert(network.id);
                     touched.nodes.extend(on);
                 }
-                let access = |network: &Network| network.spec.host_access.then_some(network.has_barrier);
+                let access =
+                    |it: &Network| it.spec.host_access.then(|| (it.has_barrier, it.subnets().next().map(|it| it.net)));
                 touched.all |= old.and_then(access) != new.and_then(access);
             }
         }
@@ -427,8 +428,23 @@ impl State {
 /// The part of a network that assignments contain, which excludes the addresses in use.
 fn shown(network: &Network, is_encrypted: bool) -> impl PartialEq {
     let subnets: Vec<&Subnet> = network.subnets().collect();
-    let spec = NetworkSpec { labels: Default::default(), attachable: false, encrypted: None, ..network.spec.clone() };
-    (spec, is_encrypted, network.vni, network.has_barrier, network.kept_mtu, subnets)
+    let spec = NetworkSpec {
+        labels: Default::default(),
+        attachable: false,
+        encrypted: None,
+        spared: Default::default(),
+        ..network.spec.clone()
+    };
+    (
+        spec,
+        is_encrypted,
+        network.vni,
+        network.has_barrier,
+        network.kept_mtu,
+        subnets,
+        network.is_growing(),
+        &network.named_by,
+    )
 }
 
 /// The old and the new value of a row, as far as they exist.

@@ -228,7 +228,8 @@ fn addresses(state: &State, found: &mut Vec<String>) {
     }
     for service in state.services.values() {
         let has: BTreeSet<NetworkId> = service.vips.keys().copied().collect();
-        let wants = service.networks().into_iter().filter(|network| state.wants_vip(service, *network)).collect();
+        let is_due = |network: &NetworkId| state.wants_vip(service, *network) && !state.awaits_vip(service, *network);
+        let wants = service.networks().into_iter().filter(is_due).collect();
         if has != wants {
             found.push(format!("{} has VIPs on {has:?} and wants them on {wants:?}", service.id));
         }

@@ -24,7 +24,7 @@ use shoal_common::{
 };
 
 use crate::{
-    command::{Command, StackService, StackSpec, TaskChange, TaskReport},
+    command::{Command, NetworkChange, StackService, StackSpec, TaskChange, TaskReport},
     reply::Rejection,
     state::State,
 };
@@ -71,7 +71,20 @@ impl Command {
                 Level::V0_5
             }
             Self::ChangePools { change: _ } => Level::V0_5,
-            Self::UpdateNetwork { change, network: _ } => change.encrypted.map_or(Level::OLDEST, |_| Level::V0_5),
+            Self::UpdateNetwork { change, network: _ } => {
+                let NetworkChange {
+                    encrypted,
+                    subnet,
+                    hosts_add,
+                    hosts_remove,
+                    labels_add: _,
+                    labels_remove: _,
+                    attachable: _,
+                    mtu: _,
+                } = change;
+                newest_if(encrypted.is_some() || subnet.is_some() || !hosts_add.is_empty() || !hosts_remove.is_empty())
+            }
+            Self::ReportLan { report, node: _ } => newest_if(!report.grown.is_empty()),
             Self::FailRelease { name: _, release: _, found_before: _, has_passed: _ } => Level::V0_5,
 
             // A new variant of one of their parts fails a test, until it has its level here.
@@ -131,7 +144,6 @@ impl Command {
             | Self::ChangeMachine { node: _, change: _ }
             | Self::ChangeNotifications { change: _ }
             | Self::BeginTimeline { id: _ }
-            | Self::ReportLan { node: _, report: _ }
             | Self::PublishGuest { guest: _, ports: _ }
             | Self::SetHostAccess { network: _, is_on: _ }
             | Self::RollBackStack { name: _, to: _ } => Level::OLDEST,
@@ -165,6 +177,10 @@ impl Command {
             other => other.into(),
         }
     }
+}
+
+fn newest_if(is_new: bool) -> Level {
+    if is_new { Level::V0_5 } else { Level::OLDEST }
 }
 
 /// Below [`Level::OLDEST`], only stored descriptions are proposed, which every manager has read before.
@@ -212,8 +228,10 @@ fn of_network(spec: &NetworkSpec) -> Level {
         encrypted: _,
         host_access: _,
         ipv6_is_outgoing: _,
+        hosts,
+        spared,
     } = spec;
-    Level::OLDEST
+    newest_if(!hosts.is_empty() || !spared.is_empty())
 }
 
 fn of_run(spec: &RunSpec) -> Level {
@@ -247,7 +265,9 @@ fn of_stack(spec: &StackSpec) -> Level {
         recreated: _,
         renewed: _,
     } = spec;
-    let of_member = |StackService { spec, networks: _, fixed: _, after: _ }: &StackService| of_service(spec);
+    let of_member = |StackService { spec, fixed, networks: _, after: _ }: &StackService| {
+        of_service(spec).max(newest_if(fixed.values().any(|it| it.mac.is_some())))
+    };
     let of_copies = if copies.values().any(|sent| sent.rules.is_some()) { Level::V0_5 } else { Level::OLDEST };
     services.iter().map(of_member).chain(networks.iter().map(of_network)).fold(of_copies, Level::max)
 }
@@ -258,14 +278,14 @@ fn of_service(spec: &ServiceSpec) -> Level {
         update,
         rollback,
         container: _,
-        sidecars: _,
+        sidecars,
         name: _,
         labels: _,
         mode: _,
         endpoint_mode: _,
         resources: _,
         restart: _,
-        networks: _,
+        networks,
         publish: _,
         forced: _,
         job: _,
@@ -283,7 +303,9 @@ fn of_service(spec: &ServiceSpec) -> Level {
         platforms: _,
         replace_after: _,
     } = placement;
-    spec.containers().map(of_container).chain([update, rollback].map(of_policy)).fold(Level::OLDEST, Level::max)
+    let own =
+        newest_if(sidecars.iter().any(|it| it.member.is_some()) || networks.iter().any(|it| it.fixed.mac.is_some()));
+    spec.containers().map(of_container).chain([update, rollback].map(of_policy)).fold(own, Level::max)
 }
 
 fn of_policy(policy: &UpdatePolicy) -> Level {
@@ -340,9 +362,10 @@ fn of_container(spec: &ContainerSpec) -> Level {
         cpu_shares: _,
         memory_swap_bytes: _,
         host: _,
+        has_no_network,
     } = tuning;
     let of_mount = |Mount { source: _, target: _, read_only: _, bind: _, volume: _, tmpfs: _ }: &Mount| Level::OLDEST;
-    mounts.iter().map(of_mount).fold(Level::OLDEST, Level::max)
+    mounts.iter().map(of_mount).fold(newest_if(*has_no_network), Level::max)
 }
 
 impl State {

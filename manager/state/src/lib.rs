@@ -39,10 +39,7 @@ pub use command::{
     StackNetwork, StackService, StackSpec, TaskChange, TaskReport, Upkeep, UploadChange, UserChange, VolumesReport,
 };
 pub use digest::digest;
-pub use ipam::{
-    fixed::Unmet,
-    lan::{Holder, Lan},
-};
+pub use ipam::lan::{Holder, Lan};
 pub use raise::first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};

@@ -6,7 +6,10 @@
 
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, Ipv6Addr},
+};
 
 use shoal_common::Subnet;
 
@@ -36,6 +39,9 @@ pub struct Pool {
     /// The addresses outside the range that are in use because a user asked for them.
     #[serde(default)]
     outside: Index<IpAddr>,
+    /// While the subnet grows: the subnet that all hosts know. It remains the range.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    before: Option<Box<Subnet>>,
 }
 
 impl Pool {
@@ -44,7 +50,7 @@ impl Pool {
 
     pub fn new(subnet: Subnet) -> Pool {
         let (runs, resting, outside) = (Table::new(), imbl::Vector::new(), Index::new());
-        let mut pool = Pool { subnet, runs, resting, used: 0, cursor: 0, outside };
+        let mut pool = Pool { subnet, runs, resting, used: 0, cursor: 0, outside, before: None };
         for ip in pool.reserved() {
             if let Some(offset) = pool.offset(ip) {
                 pool.mark(offset);
@@ -55,6 +61,18 @@ impl Pool {
 
     pub fn subnet(&self) -> &Subnet {
         &self.subnet
+    }
+
+    /// Takes the next free address that is not `spared`, or else one that is.
+    pub(crate) fn take_but(&mut self, spared: &BTreeSet<IpAddr>) -> Option<IpAddr> {
+        for _ in spared {
+            let ip = self.take()?;
+            if !spared.contains(&ip) {
+                return Some(ip);
+            }
+            self.release(ip);
+        }
+        self.take()
     }
 
     /// Takes the next free address.
@@ -92,8 +110,7 @@ impl Pool {
 
     /// The highest free address of the range.
     pub(crate) fn highest_free(&self) -> Option<IpAddr> {
-        let range = self.subnet.ip_range.unwrap_or(self.subnet.net);
-        range.hosts().rev().find(|ip| !self.is_used(*ip) && !self.reserved().contains(ip))
+        self.range().hosts().rev().find(|ip| !self.is_used(*ip) && !self.reserved().contains(ip))
     }
 
     /// Takes this address. It may be outside of the range, which limits only automatic addresses. Returns false, and
@@ -198,14 +215,18 @@ impl Pool {
 
     /// The addresses that are never handed out: the base address (RFC 4291 §2.6.1 gives it to routers), broadcast, the
     /// gateway, and `aux`.
-    fn reserved(&self) -> std::collections::BTreeSet<IpAddr> {
-        let Subnet { net, gateway, aux, ip_range: _ } = &self.subnet;
-        let broadcast = net.addr().is_ipv4().then(|| net.broadcast());
-        [net.network(), *gateway].into_iter().chain(broadcast).chain(aux.values().copied()).collect()
+    fn reserved(&self) -> BTreeSet<IpAddr> {
+        let mut all = BTreeSet::new();
+        for Subnet { net, gateway, aux, ip_range: _ } in [&self.subnet].into_iter().chain(self.before.as_deref()) {
+            let broadcast = net.addr().is_ipv4().then(|| net.broadcast());
+            all.extend([net.network(), *gateway].into_iter().chain(broadcast).chain(aux.values().copied()));
+        }
+        all
     }
 
     fn range(&self) -> IpNet {
-        self.subnet.ip_range.unwrap_or(self.subnet.net)
+        let known = self.before.as_deref().unwrap_or(&self.subnet);
+        known.ip_range.unwrap_or(known.net)
     }
 
     /// The last offset of the range. Only the first 2^64 addresses of a larger range are used.
@@ -294,5 +315,6 @@ fn number(ip: IpAddr) -> u128 {
     }
 }
 
+mod growth;
 #[cfg(test)]
 mod tests;

@@ -10,6 +10,7 @@ use shoal_common::{
         NetworkKind, NodeAssignment, ServiceAssignment,
     },
     floating::Duty,
+    owner::Owner,
     policy::PolicyMode,
     timeline::Timeline,
     tunnel::Turn,
@@ -134,6 +135,12 @@ fn network(n: pb::NetworkAssignment) -> Result<(NetworkId, NetworkAssignment), I
             .collect::<Result<_, _>>()?,
         internal: n.internal,
         ipv6_is_outgoing: n.ipv6_is_outgoing,
+        hosts: super::network::static_names(&n.hosts)?,
+        named_by: (!n.named_by.is_empty())
+            .then(|| parsed("named_by", &n.named_by))
+            .transpose()?
+            .map(|stack| Owner { stack, is_team: true }),
+        is_growing: n.is_growing,
         mtu: mtu("mtu", n.mtu)?,
         underlay: mtu("underlay_mtu", n.underlay_mtu)?,
         policy: if n.policy.is_empty() { PolicyMode::Open } else { n.policy.parse()? },
@@ -182,6 +189,9 @@ fn network_entry((key, n): (NetworkId, NetworkAssignment)) -> pb::NetworkAssignm
         subnets: n.subnets.into_iter().map(Into::into).collect(),
         internal: n.internal,
         ipv6_is_outgoing: n.ipv6_is_outgoing,
+        hosts: super::network::static_texts(&n.hosts),
+        named_by: text(n.named_by.map(|it| it.stack)),
+        is_growing: n.is_growing,
         mtu: n.mtu.map_or(0, Mtu::get),
         underlay_mtu: n.underlay.map_or(0, Mtu::get),
         policy: text(Some(n.policy).filter(|policy| !policy.is_open())),
@@ -260,6 +270,7 @@ fn container(c: pb::ContainerAssignment) -> Result<(WorkloadId, Arc<ContainerAss
         gateways: gateways.map(|(i, ip)| address(format!("gateways[{i}]"), ip)).collect::<Result<_, _>>()?,
         stop_grace: Duration::from_millis(c.stop_grace_ms),
         blocks_link_local: c.blocks_link_local,
+        after: c.member.map(|it| it.after.iter().map(|name| parsed("after", name)).collect()).transpose()?,
         wanted: parsed("wanted", &c.wanted)?,
         start: c.start,
         known: message("known", c.known)?,
@@ -301,6 +312,10 @@ fn container_entry((key, c): (WorkloadId, Arc<ContainerAssignment>)) -> pb::Cont
         links: c.links.into_iter().map(link).collect(),
         gateways: c.gateways.iter().map(ToString::to_string).collect(),
         stop_grace_ms: millis(c.stop_grace),
+        member: c
+            .after
+            .as_ref()
+            .map(|all| pb::Member { after: all.iter().map(ToString::to_string).collect(), ..Default::default() }),
         blocks_link_local: c.blocks_link_local,
         wanted: c.wanted.to_string(),
         start: c.start,

@@ -47,7 +47,7 @@ pub use endpoints::network_endpoints;
 pub use field::{enumerated, enumerated_unless_unspecified};
 pub use guest::guest_spec;
 pub use ingress::{ingress_entry, ingress_node_entry};
-pub use network::network_spec;
+pub use network::{network_spec, static_names};
 pub use patch::{delta_after, ingress_patch};
 pub use paths::{PATHS_MAX_BYTES, host_paths, path_bytes, paths_report};
 pub use preparation::PreparationReport;

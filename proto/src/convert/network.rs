@@ -3,9 +3,10 @@
 use crate::pb;
 use shoal_common::{
     Invalid, LinkName, Mtu, NodeId, Subnet,
-    network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec},
+    network::{BridgeOptions, Driver, MacvlanOptions, NetworkSpec, StaticNames},
     subnet::SubnetSpec,
 };
+use std::collections::BTreeSet;
 use std::{collections::BTreeMap, net::IpAddr};
 
 use super::field::{A_SUBNET, AN_ADDRESS, Inside, address, labels, parsed, read_unless_empty, subnet, text};
@@ -193,6 +194,30 @@ impl From<BridgeOptions> for pb::BridgeOptions {
     }
 }
 
+fn listed<T: Ord>(
+    field: &str,
+    texts: &[String],
+    read: impl Fn(&str) -> Result<T, Invalid>,
+) -> Result<BTreeSet<T>, Invalid> {
+    if texts.len() > NetworkSpec::MAX_LISTED {
+        return Err(Invalid::new(field, texts.len(), format!("at most {} for one network", NetworkSpec::MAX_LISTED)));
+    }
+    texts.iter().map(|text| read(text)).collect()
+}
+
+/// Reads texts of the form `NAME=ADDRESS`.
+pub fn static_names(texts: &[String]) -> Result<StaticNames, Invalid> {
+    listed("host", texts, |text| {
+        let wrong = || Invalid::new("host", text, "NAME=ADDRESS, such as db=192.0.2.7");
+        let (name, address) = text.split_once('=').ok_or_else(wrong)?;
+        Ok((parsed("host", &name.to_ascii_lowercase())?, address.parse().map_err(|_| wrong())?))
+    })
+}
+
+pub(super) fn static_texts(names: &StaticNames) -> Vec<String> {
+    names.iter().map(|(name, address)| format!("{name}={address}")).collect()
+}
+
 fn whole(n: pb::NetworkSpec, driver: Driver) -> Result<NetworkSpec, Invalid> {
     {
         let mut subnets: Vec<SubnetSpec> = Vec::new();
@@ -218,6 +243,8 @@ fn whole(n: pb::NetworkSpec, driver: Driver) -> Result<NetworkSpec, Invalid> {
             encrypted: n.encrypted,
             host_access: n.host_access,
             ipv6_is_outgoing: n.ipv6_is_outgoing,
+            hosts: static_names(&n.hosts)?,
+            spared: listed("spared", &n.spared, |ip| ip.parse().map_err(|_| Invalid::new("spared", ip, AN_ADDRESS)))?,
         })
     }
 }
@@ -253,6 +280,8 @@ impl From<NetworkSpec> for pb::NetworkSpec {
             encrypted: n.encrypted,
             host_access: n.host_access,
             ipv6_is_outgoing: n.ipv6_is_outgoing,
+            hosts: static_texts(&n.hosts),
+            spared: n.spared.iter().map(ToString::to_string).collect(),
         }
     }
 }

@@ -5,8 +5,8 @@ use shoal_common::{
     Invalid, NetworkId, Reference,
     port::{Binding, IngressPort, Publish, PublishMode},
     service::{
-        ContainerSpec, EndpointMode, FixedAddresses, HOST_NETWORK, Job, Mode, NetworkAttachment, Resources,
-        RestartPolicy, ServiceSpec, Sidecar, UpdatePolicy,
+        ContainerSpec, EndpointMode, FixedAddresses, HOST_NETWORK, Job, Member, Mode, NO_NETWORK, NetworkAttachment,
+        Resources, RestartPolicy, ServiceSpec, Sidecar, UpdatePolicy,
     },
 };
 
@@ -84,12 +84,15 @@ impl TryFrom<pb::ServiceSpec> for ServiceSpec<String> {
             resolve_early: s.resolve_early,
             routes: s.routes.iter().map(|route| route.parse()).collect::<Result<_, _>>()?,
         };
-        for (n, pb::NetworkAttachment { network, aliases, ip, ip6, requires_ip }) in s.networks.into_iter().enumerate()
+        for (n, pb::NetworkAttachment { network, aliases, ip, ip6, requires_ip, mac }) in
+            s.networks.into_iter().enumerate()
         {
             let aliases = each(&format!("networks[{n}].aliases"), aliases, |field, alias| parsed(field, &alias))?;
             let v4 = read_unless_empty(&format!("networks[{n}].ip"), &ip, AN_IPV4_ADDRESS)?;
             let v6 = read_unless_empty(&format!("networks[{n}].ip6"), &ip6, AN_IPV6_ADDRESS)?;
-            let fixed = FixedAddresses { v4, v6, is_required: requires_ip && (v4.is_some() || v6.is_some()) };
+            let mac = (!mac.is_empty()).then(|| parsed(&format!("networks[{n}].mac"), &mac)).transpose()?;
+            let mut fixed = FixedAddresses::new(v4, v6, mac);
+            fixed.is_required &= requires_ip;
             spec.join(NetworkAttachment { network, aliases, fixed });
         }
         Ok(spec)
@@ -109,6 +112,10 @@ fn sidecars(all: Vec<pb::Sidecar>) -> Result<Vec<Sidecar>, Invalid> {
         if found.iter().any(|other| other.name == sidecar.name) {
             return Err(Invalid::because("sidecar", &sidecar.name, "this name is given twice"));
         }
+        let mut after = sidecar.member.iter().flat_map(|it| &it.after);
+        if let Some(name) = after.find(|name| found.iter().all(|earlier| earlier.name != **name)) {
+            return Err(Invalid::new(format!("sidecars[{n}].after"), name, "the name of an earlier sidecar"));
+        }
         found.push(sidecar);
     }
     Ok(found)
@@ -124,13 +131,23 @@ impl TryFrom<pb::Sidecar> for Sidecar {
         refuse_own_stack(&[], &container)?;
         let resources: Resources = s.resources.unwrap_or_default().try_into().inside("resources")?;
         resources.check("memory")?;
-        Ok(Self { name: parsed("name", &s.name)?, container, resources })
+        let member = |it: pb::Member| -> Result<Member, Invalid> {
+            Ok(Member {
+                restart: parsed("restart", &it.restart)?,
+                after: each("after", it.after, |field, name| parsed(field, &name))?,
+            })
+        };
+        Ok(Self { name: parsed("name", &s.name)?, container, resources, member: s.member.map(member).transpose()? })
     }
 }
 
 impl From<Sidecar> for pb::Sidecar {
     fn from(s: Sidecar) -> Self {
-        Self { name: s.name.into(), container: Some(s.container.into()), resources: Some(s.resources.into()) }
+        let member = s.member.map(|it| pb::Member {
+            restart: it.restart.to_string(),
+            after: it.after.into_iter().map(Into::into).collect(),
+        });
+        Self { name: s.name.into(), container: Some(s.container.into()), resources: Some(s.resources.into()), member }
     }
 }
 
@@ -209,25 +226,25 @@ fn mode(m: Option<pb::service_spec::Mode>) -> Result<Mode, Invalid> {
 
 impl<N: ToString> From<NetworkAttachment<N>> for pb::NetworkAttachment {
     fn from(n: NetworkAttachment<N>) -> Self {
-        let FixedAddresses { v4, v6, is_required } = n.fixed;
+        let FixedAddresses { v4, v6, is_required, mac } = n.fixed;
         Self {
             network: n.network.to_string(),
             aliases: n.aliases.into_iter().map(Into::into).collect(),
             ip: text(v4),
             ip6: text(v6),
             requires_ip: is_required,
+            mac: text(mac),
         }
     }
 }
 
 impl<N: ToString> From<ServiceSpec<N>> for pb::ServiceSpec {
     fn from(s: ServiceSpec<N>) -> Self {
-        let host = s
-            .container
-            .tuning
-            .host
-            .network
-            .then(|| pb::NetworkAttachment { network: HOST_NETWORK.to_owned(), ..Default::default() });
+        let predefined =
+            [(HOST_NETWORK, s.container.tuning.host.network), (NO_NETWORK, s.container.tuning.has_no_network)];
+        let predefined = predefined.into_iter().filter(|(_, is_used)| *is_used);
+        let predefined =
+            predefined.map(|(name, _)| pb::NetworkAttachment { network: name.to_owned(), ..Default::default() });
         Self {
             name: s.name.into(),
             labels: s.labels,
@@ -236,7 +253,7 @@ impl<N: ToString> From<ServiceSpec<N>> for pb::ServiceSpec {
                 Mode::Global => pb::service_spec::Mode::Global(true),
             }),
             endpoint_mode: s.endpoint_mode.to_string(),
-            networks: s.networks.into_iter().map(Into::into).chain(host).collect(),
+            networks: s.networks.into_iter().map(Into::into).chain(predefined).collect(),
             container: Some(s.container.into()),
             resources: Some(s.resources.into()),
             restart: Some(s.restart.into()),

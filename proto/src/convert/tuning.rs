@@ -16,6 +16,8 @@ impl TryFrom<&pb::ContainerSpec> for Tuning {
             without_nul(format!("sysctl.{name}"), value)?;
         }
         Ok(Self {
+            // A service says so in its list of networks.
+            has_no_network: false,
             init: c.init,
             ulimits: each("ulimit", c.ulimits.clone(), |field, text| parsed(field, &text))?,
             sysctls: c.sysctls.clone(),

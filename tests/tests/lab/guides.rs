@@ -3,6 +3,7 @@
 mod api;
 mod balancer;
 mod everyday;
+mod gateway;
 mod kubernetes;
 mod network;
 mod postgres;

@@ -228,6 +228,10 @@ pub(super) fn namespace(
             ns.routes.insert(default_route(IpAddr::V6(pair.host6), names::uplink()));
         }
     }
+    let host_behind = |gateway: IpAddr| {
+        let pair = Transit::of(vni);
+        (!network.internal).then(|| if gateway.is_ipv4() { pair.host4.into() } else { pair.host6.into() })
+    };
     let sandbox = nft::Sandbox {
         vips,
         leads: members.leads.clone(),
@@ -235,6 +239,7 @@ pub(super) fn namespace(
         ports: inputs.ports.to_vec(),
         kept_from_link_local: inputs.kept_from_link_local.clone(),
         routed: routed(&Transit::of(vni), inputs),
+        gateways: network.subnets.iter().map(|it| (it.gateway, host_behind(it.gateway))).collect(),
         masquerade: !network.internal,
         pools: network.subnets.iter().map(|s| s.net).collect(),
         alive: members.alive.clone(),

@@ -19,7 +19,7 @@ use std::{
     sync::Arc,
 };
 
-use super::Context;
+use super::{Context, settings::Settings};
 use crate::{
     listen::{Listener, ListenerTargets, Listeners, Publisher},
     names,
@@ -50,6 +50,7 @@ pub(super) struct Ports {
     entrances: BTreeMap<(NetworkId, Way, SocketAddr), u16>,
     /// The ports of containers on each overlay that see their gateway as the client: those of routes, and of detours.
     pub(super) routed: BTreeMap<NetworkId, BTreeSet<SocketAddr>>,
+    self_managed: BTreeSet<WorkloadId>,
     taken: BTreeSet<(Protocol, SocketAddr)>,
     /// The ports at each address on this host to which the host's own rules lead.
     pub(super) targets: BTreeMap<IpAddr, BTreeSet<(Protocol, u16)>>,
@@ -71,6 +72,7 @@ pub(super) struct Inputs {
     guests: Vec<(WorkloadId, bool, Arc<GuestAssignment>)>,
     closed: BTreeSet<Listener>,
     routed_elsewhere: BTreeSet<WorkloadId>,
+    self_managed: BTreeSet<WorkloadId>,
     index: Option<NodeIndex>,
     serves: bool,
 }
@@ -97,14 +99,19 @@ impl Inputs {
             guests: rows(cx, &cx.assignment.guests, |it| publishing.contains(&it.spec.key.container)),
             closed: cx.host.closed.clone(),
             routed_elsewhere: cx.host.routed_elsewhere.clone(),
+            self_managed: self_managed(cx),
             index: cx.node.mesh.map(|own| own.index),
             serves: cx.mesh.as_ref().is_some_and(|mesh| mesh.serves()),
         }
     }
 }
 
+fn self_managed(cx: &Context<'_>) -> BTreeSet<WorkloadId> {
+    Settings::of(cx.assignment).into_iter().filter(|(_, it)| it.is_self_managed).map(|(id, _)| id).collect()
+}
+
 pub(super) fn of(cx: &Context<'_>) -> Ports {
-    let mut ports = Ports::default();
+    let mut ports = Ports { self_managed: self_managed(cx), ..Ports::default() };
     let containers = cx.assignment.containers.iter().map(|(id, c)| (*id, &c.ports, c.wanted == Wanted::Running));
     let tasks = cx.assignment.tasks.iter().map(|(id, t)| (*id, &t.ports, t.desired == DesiredState::Running));
     let guests = cx.assignment.guests.iter().map(|(id, guest)| (*id, &guest.ports, true));
@@ -195,7 +202,8 @@ impl Ports {
             NetworkKind::Overlay { vni, .. } => {
                 let pair = Transit::of(*vni);
                 let transit = if is_v4 { pair.sandbox4.into() } else { pair.sandbox6.into() };
-                if is_detour {
+                // A VPN leaves its container no route to the host's end of the uplink.
+                if is_detour || self.self_managed.contains(&id) {
                     self.routed.entry(way.endpoint.network).or_default().insert(to);
                 }
                 let to = self.by_sandbox(way.endpoint.network, transit, id, by, to)?;

@@ -60,8 +60,10 @@ pub fn policy(of: &Permits) -> Table {
     forward.extend(dispatch(End::Server, &of.clients).chain(dispatch(End::Client, &of.servers)));
     // Neighbour discovery is not tracked, so no rule above has matched it.
     forward.extend([rule([Match::FindsNeighbours], Action::Accept), rule([], Action::DropAndLog)]);
-    // On the uplink, only published ports are translated.
-    let mut outside = vec![rule([Match::Translated], Action::Accept)];
+    // Connections to published ports are translated, and so are those to the gateway. Only the former arrive on the uplink.
+    let published = [(End::Client, Match::In(uplink())), (End::Server, Match::Out(uplink()))];
+    let mut outside =
+        Vec::from(published.map(|(end, way)| rule([Match::Translated, Match::SentBy(end), way], Action::Accept)));
     outside.extend(dispatch(End::Client, &of.outside).chain([rule([], Action::DropAndLog)]));
     let all = [&of.clients, &of.servers, &of.outside].into_iter().flat_map(BTreeMap::values);
     let once: BTreeMap<&str, &Shared<Chain>> = all.map(|chain| (chain.name.as_str(), chain)).collect();

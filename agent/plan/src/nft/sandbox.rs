@@ -86,6 +86,8 @@ pub struct Sandbox {
     pub ports: Vec<Publication>,
     /// The host's addresses on the uplink, each with the ports of containers that see the gateway in its place.
     pub routed: Vec<(IpAddr, BTreeSet<SocketAddr>)>,
+    /// The network's gateways, each with the host's address on the uplink, to which it leads. An internal network has no uplink.
+    pub gateways: Vec<(IpAddr, Option<IpAddr>)>,
     /// Whether packets that leave over the uplink get the uplink's address.
     pub masquerade: bool,
     /// The network's subnets.
@@ -98,6 +100,11 @@ pub struct Sandbox {
 /// VIP without backends refuses connections at once. `chain` returns the chain of a block of backends, from a cache or
 /// from [`one_of`].
 pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -> Shared<Chain>) -> Table {
+    // Masquerading would end its connections when the gateway's address gets another prefix.
+    let as_gateway = |ip: Ip| {
+        let gateway = of.gateways.iter().find(|(own, _)| Ip::of(*own) == ip);
+        gateway.map_or(Action::Masquerade, |(own, _)| Action::TranslateSource(*own))
+    };
     let (mut chains, mut pre, mut post, mut input) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     chains.extend(link_local::refused(&of.kept_from_link_local).map(Shared::from));
     for family in [Ip::V4, Ip::V6] {
@@ -116,7 +123,7 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
         if !themselves.is_empty() {
             // Masquerade a backend that reaches itself through a VIP. It would see its own address as the client's, and
             // its answer would bypass the translation.
-            post.push(rule([Match::Translated, Match::ToItself(themselves)], Action::Masquerade));
+            post.push(rule([Match::Translated, Match::ToItself(themselves)], as_gateway(family)));
         }
         if !dead.is_empty() {
             input.push(rule([Match::To(dead.clone()), Match::Tcp], Action::Reset));
@@ -124,10 +131,13 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
         }
     }
     pre.extend(publish(&of.ports, false));
+    for (gateway, host) in of.gateways.iter().filter_map(|(own, host)| Some((*own, (*host)?))) {
+        pre.push(rule([Match::To([gateway].into()), Match::HasPorts], Action::TranslateToOneOf([host].into())));
+    }
     for (host, to) in &of.routed {
         post.push(rule(
             [Match::Translated, Match::From([*host].into()), Match::ToOneOf(to.clone())],
-            Action::Masquerade,
+            as_gateway(Ip::of(*host)),
         ));
     }
     if of.masquerade {

@@ -1,7 +1,7 @@
 //! Tells the rest of the agent what a pass has achieved.
 
 use shoal_common::{
-    WorkloadId,
+    NetworkId, WorkloadId,
     assignment::{Assignment, TaskAssignment},
     lan::LanReport,
 };
@@ -67,7 +67,15 @@ impl Reconciler {
             false => !self.kernel.has_netns(Ns::Task(*id)),
         };
         let released = assignment.node.iter().flat_map(|node| &node.given_up).filter(is_released);
+        let has_prefix = |network: NetworkId| {
+            let endpoints = assignment.endpoints.get(&network);
+            let mut own = self.namespaces.wanted.iter().filter(|id| endpoints.is_some_and(|all| all.contains_key(*id)));
+            own.all(|id| self.done.contains(&Ns::Task(*id)) && self.done.contains(&Ns::Sandbox(network)))
+                && (assignment.host_endpoint(network).is_none() || self.done.contains(&Ns::Host))
+        };
+        let grown = assignment.networks.iter().filter(|(id, it)| it.is_growing && has_prefix(**id));
         LanReport {
+            grown: grown.filter_map(|(id, it)| Some((*id, it.subnets.first()?.net))).take(LanReport::MAX).collect(),
             released: released.take(LanReport::MAX).copied().collect(),
             answered: self.answered.iter().take(LanReport::MAX).copied().collect(),
         }

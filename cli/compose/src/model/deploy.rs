@@ -14,7 +14,7 @@ keys! {
     pub struct Deploy {
         pub mode: Spanned<Mode>,
         pub replicas: Option<Spanned<u32>>,
-        pub endpoint_mode: EndpointMode,
+        pub endpoint_mode: Option<EndpointMode>,
         /// Labels of the service. Those of its containers are in `Service`.
         pub labels: BTreeMap<String, String>,
         pub placement: Placement,

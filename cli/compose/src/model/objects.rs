@@ -1,6 +1,6 @@
 //! What services share: networks, volumes, secrets and configs.
 
-use std::{collections::BTreeMap, io};
+use std::{collections::BTreeMap, io, net::IpAddr};
 
 use crate::{
     Diagnostic, Position, ReadFile, Spanned,
@@ -22,6 +22,10 @@ keys! {
         pub ipam: Ipam,
         pub policy: Option<Spanned<String>> as "x-shoal-policy",
         pub labels: BTreeMap<String, String>,
+        /// Each is `NAME=ADDRESS`.
+        pub hosts: Vec<String> as "x-shoal-hosts",
+        /// The addresses that the file fixes on this network, in any profile.
+        pub spared: Vec<IpAddr> as "x-shoal spared",
     }
 
     pub struct Ipam {

@@ -2,7 +2,7 @@ services:
   vpn: {image: wireguard, cap_add: [NET_ADMIN]}
   client:
     image: torrent
-    network_mode: service:vpn  #~ 5: `network_mode` works differently #~ 5: network_mode service:vpn is not supported: run both in one task with `shoal service create --sidecar`
+    network_mode: service:vpn  #~ 5: `network_mode` works differently
   debug:
     image: busybox
     pid: service:vpn

@@ -11,7 +11,7 @@ const OF_A_SERVICE: &str = "services.*.";
 const EXTENSION: &str = "x-shoal-";
 
 /// What follows `x-shoal-` in each of Shoal's own keys, and what the key does.
-const EXTENSIONS: [(&str, &str); 24] = [
+const EXTENSIONS: [(&str, &str); 25] = [
     ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
     ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
     ("data", "[what the path holds](../data.md): `local`, `shared` or `none`"),
@@ -23,6 +23,7 @@ const EXTENSIONS: [(&str, &str); 24] = [
         "gives-up",
         "[the volumes and directories that a deploy may take from the service](../data.md#change-the-data-of-a-service)",
     ),
+    ("hosts", "[the network's names for machines outside](../networking.md#names-of-machines-outside)"),
     (
         "keep",
         "the paths whose files stay as they are under [a new image](../data.md#a-new-image), or in [a writable directory](../up.md#writable-directories)",

@@ -474,6 +474,9 @@ pub struct Cp {
     /// Accepted for compatibility with Docker: a copy prints nothing
     #[arg(short, long)]
     pub quiet: bool,
+    /// For a task of a service: the sidecar to use instead of the task's own container
+    #[arg(short = 'c', long, value_name = "NAME")]
+    pub sidecar: Option<String>,
     #[command(flatten)]
     pub on: On,
     /// CONTAINER:PATH, a local path, or - for a tar archive on stdin. End it with /. to copy only a directory's content

@@ -61,6 +61,9 @@ pub struct Create {
     /// Allow the subnet to overlap another network's; no container can be on both networks
     #[arg(long)]
     pub allow_overlap: bool,
+    /// A name that the network's containers resolve to a machine outside; repeatable
+    #[arg(long, value_name = "NAME=ADDRESS")]
+    pub host_add: Vec<String>,
     /// Label: KEY or KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value)]
     pub label: Vec<KeyValue>,
@@ -157,6 +160,15 @@ pub struct Update {
     /// MTU of an overlay, from 1280 to 65535; 0 derives it from the links of the hosts
     #[arg(long, value_name = "BYTES", value_parser = mtu, group = "change")]
     pub mtu: Option<u32>,
+    /// Let an overlay grow to this IPv4 subnet, which must contain the present one
+    #[arg(long, value_parser = subnet, group = "change")]
+    pub subnet: Option<IpNet>,
+    /// A name that the network's containers resolve to a machine outside; repeatable
+    #[arg(long, value_name = "NAME=ADDRESS", group = "change")]
+    pub host_add: Vec<String>,
+    /// Such a name to remove; repeatable
+    #[arg(long, value_name = "NAME", group = "change")]
+    pub host_rm: Vec<String>,
     /// Label to add: KEY or KEY=VALUE; repeatable
     #[arg(long, value_parser = key_value, group = "change")]
     pub label_add: Vec<KeyValue>,

@@ -37,7 +37,14 @@ fn each_flag_of_create_sets_its_field_alone() {
         ("--endpoint-mode dnsrr", |s| s.endpoint_mode = "dnsrr".into()),
         ("--network name=blue,ip=10.0.0.9,ip6=fd00::9", |s| {
             let (network, ip, ip6) = ("blue".into(), "10.0.0.9".into(), "fd00::9".into());
-            s.networks = vec![pb::NetworkAttachment { network, aliases: vec![], ip, ip6, requires_ip: true }];
+            s.networks = vec![pb::NetworkAttachment {
+                mac: String::new(),
+                network,
+                aliases: vec![],
+                ip,
+                ip6,
+                requires_ip: true,
+            }];
         }),
         ("--network blue", |s| {
             s.networks = vec![pb::NetworkAttachment { network: "blue".into(), aliases: vec![], ..Default::default() }]
@@ -187,7 +194,7 @@ fn errors_name_the_wrong_flag() {
         ("--replicas 60000", "replicas"),
         ("--network host --network blue", "no other network"),
         ("--network host -p 80", "no published ports"),
-        ("--network none", "every task needs a network"),
+        ("--network none --network blue", "no other network"),
         ("--memory-swap 1g", "at least the memory limit"),
         ("--cpuset-cpus 3-1", "numbers of cores"),
         ("--ipc host --sysctl kernel.sem=1", "IPC namespace"),

@@ -24,7 +24,8 @@ pub(super) async fn run(daemon: &Connection, a: &Cp) -> Result<(), Failure> {
         _ => return Err(Failure::usage("exactly one of SOURCE and DESTINATION has to be CONTAINER:PATH")),
     };
     let client = daemon.client().await?;
-    let found = of_type(&client, name, &a.on.node, Kind::Container).await?;
+    let mut found = of_type(&client, name, &a.on.node, Kind::Container).await?;
+    found.id = super::part(&found, a.sidecar.as_ref())?;
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     let done = if is_source { fetch(&client, &found, path, a).await } else { send(&client, &found, path, a).await };
     done.map_err(|failure| failure.calling(found.id, name))

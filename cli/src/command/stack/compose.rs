@@ -29,13 +29,14 @@ use crate::{
     out,
 };
 use life::Also;
-use project::{Project, Slots};
+use project::Project;
 
 pub(in crate::command) async fn run(
     daemon: &Connection,
     Compose { project: flags, verb }: Compose,
 ) -> Result<ExitCode, Failure> {
     let project = || Project::open(daemon, &flags);
+    let whole = async |words: &[String]| project().await.inspect(|it| it.note_groups(words));
     match verb {
         Verb::Up(mut a) => {
             a.project.after(flags);
@@ -47,18 +48,27 @@ pub(in crate::command) async fn run(
         Verb::Run(a) => return run::run(daemon, flags, &a).await,
         Verb::Config(a) => config(&flags, &a),
         Verb::Down(a) => down::down(&project().await?, &a).await,
-        Verb::Stop(a) => life::stop(&project().await?, &a.keys).await,
-        Verb::Start(a) => life::start(&project().await?, &a.keys, Also::Ended).await,
+        Verb::Stop(a) => life::stop(&whole(&a.keys).await?, &a.keys).await,
+        Verb::Start(a) => life::start(&whole(&a.keys).await?, &a.keys, Also::Ended).await,
         Verb::Restart(a) => {
-            life::restart(&project().await?, &a.services.keys, a.timeout.map(Duration::from_secs)).await
+            life::restart(&whole(&a.services.keys).await?, &a.services.keys, a.timeout.map(Duration::from_secs)).await
         }
         Verb::Ps(a) => ps::print(&project().await?, &a).await,
         Verb::Cp(a) => copy(daemon, &project().await?, &a).await,
         Verb::Logs(mut a) => {
             a.lines.raw |= a.no_log_prefix;
             a.lines.merges_streams = true;
-            let names = project().await?.slots(&a.services.keys)?.into_iter().flat_map(Slots::names);
-            logs::of_services(daemon, names.collect(), &a.lines).await
+            let (project, mut own, mut sidecars) = (project().await?, Vec::new(), Vec::new());
+            for slots in project.slots(&a.services.keys)? {
+                let (parts, names) = (project.parts(&slots.service, &a.services.keys), slots.names());
+                for (_, sidecar) in parts {
+                    match sidecar {
+                        Some(sidecar) => sidecars.extend(names.iter().map(|name| (name.clone(), sidecar.clone()))),
+                        None => own.extend(names.clone()),
+                    }
+                }
+            }
+            logs::of_parts(daemon, own, sidecars, &a.lines).await
         }
     }
     .map(|()| ExitCode::SUCCESS)
@@ -92,7 +102,7 @@ async fn exec(daemon: &Connection, project: &Project, a: Exec) -> Result<ExitCod
         workdir: a.workdir,
         privileged: a.privileged,
         detach_keys: "ctrl-p,ctrl-q".to_owned(),
-        sidecar: None,
+        sidecar: project.sidecar(key),
         all: false,
         on: On::default(),
     };
@@ -128,7 +138,15 @@ async fn copy(daemon: &Connection, project: &Project, a: &Cp) -> Result<(), Fail
         let (source, destination) = if is_source { (there, a.destination.clone()) } else { (a.source.clone(), there) };
         // Docker keeps the numeric owners on the way into a container, and never on the way out.
         let (archive, follow_link) = (!is_source, a.follow_link);
-        let copy = container::Cp { archive, follow_link, quiet: true, on: On::default(), source, destination };
+        let copy = container::Cp {
+            archive,
+            follow_link,
+            quiet: true,
+            on: On::default(),
+            source,
+            destination,
+            sidecar: project.sidecar(key),
+        };
         // A copy that fails is an error, and has no status of its own.
         let _ = run_in_container(daemon, &Container::Cp(copy)).await?;
     }

@@ -272,7 +272,7 @@ mod tests {
             ("logging: {options: {compress: 'true'}}", true, "f:4:5: these options of logs have no effect"),
             ("deploy: {mode: global, replicas: 2}", false, "f:4:28: a global service has no"),
             ("network_mode: host", false, ""),
-            ("network_mode: none", false, "f:4:5: a service cannot use network none"),
+            ("network_mode: none", false, ""),
             ("tty: true\n    working_dir: here", false, "f:5:5: "),
             ("tty: true\n    mem_limit: 1m", false, "f:5:5: "),
             ("tty: true\n    hostname: '{{.Wat}}'", false, "f:5:5: "),

@@ -1,6 +1,9 @@
 //! Turns a stack into the request that deploys it.
 
-use shoal_common::{Invalid, NodeId, file::FileKind, limits::CHANGE_MAX_BYTES, policy::PolicyMode, service::Milestone};
+use shoal_common::{
+    Invalid, NodeId, file::FileKind, limits::CHANGE_MAX_BYTES, network::NetworkSpec, policy::PolicyMode,
+    service::Milestone,
+};
 use shoal_compose::{self as compose, Diagnostic, Loaded, Network, Position, Severity, Spanned};
 use shoal_flags::{
     network::options,
@@ -120,6 +123,10 @@ pub(super) fn draft(stack: &compose::Stack, content: &Content<'_>) -> Draft {
             Err(why) => wrong.push(why),
         }
     }
+    for group in &stack.groups {
+        let members = group.members.iter().map(|it| specs.iter().find(|spec| spec.name.as_str() == it.name).cloned());
+        wrong.extend(members.collect::<Option<_>>().and_then(|members| group.fold(members).err()));
+    }
     Draft { request, specs, notes, wrong }
 }
 
@@ -181,7 +188,8 @@ fn network_spec(
         labels: network.labels.clone(),
         encrypted: options.encrypted,
         host_access: options.host_access,
-        ipv6_is_outgoing: false,
+        hosts: network.hosts.clone(),
+        spared: network.spared.iter().take(NetworkSpec::MAX_LISTED).map(ToString::to_string).collect(),
         ..Default::default()
     };
     // Only a bridge network names a node, so any node id will do for this check.

@@ -42,6 +42,7 @@ use super::{
     converge::Accepted,
     copies,
     deploy::{self, diff, of_dry_run},
+    groups::folded,
 };
 use crate::{
     command::{ports::Ports, report_all, route, upload::send},
@@ -59,11 +60,20 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     if a.dry_run {
         return dry_run(daemon, a).await.map_err(of_dry_run);
     }
-    let Prepared { client, mut request, builds, packed, present, choices, selection } =
-        prepare(daemon, a, Purpose::Release).await?;
+    let Prepared {
+        client,
+        mut request,
+        builds,
+        packed,
+        present: members,
+        services: present,
+        groups,
+        choices,
+        selection,
+    } = prepare(daemon, a, Purpose::Release).await?;
     let staying = &choices.staying;
     let timeout = a.wait.timeout.or(a.of_compose.wait_timeout.filter(|it| *it > 0).map(Duration::from_secs));
-    let trial = pb::DeployStackRequest { dry_run: true, ..request.clone() };
+    let trial = pb::DeployStackRequest { dry_run: true, ..folded(&groups, request.clone())? };
     match client.control().deploy_stack(trial.clone()).await {
         // Until this stack has sent its files, equal ones of another stack count as that stack's.
         Err(refusal) if refusal.code() == Code::PermissionDenied && !packed.is_empty() => {
@@ -73,7 +83,8 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
         tried => tried?,
     };
     ship(&client, &mut request, &builds, &packed, packed.iter().filter_map(|it| it.copy.clone()).collect(), a).await?;
-    recreate::loaded_again(&client, &mut request, &present).await;
+    recreate::loaded_again(&client, &mut request, &members).await;
+    let request = folded(&groups, request)?;
     let stack = request.name.clone();
     let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request, &present).await };
     let mut reply = deploy::send(&client, request).await?;
@@ -184,7 +195,7 @@ async fn send_mounts(client: &Client, packed: &[Packed], is_quiet: bool) -> Resu
 }
 
 async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
-    let Prepared { client, mut request, builds, present, .. } = prepare(daemon, a, Purpose::DryRun).await?;
+    let Prepared { client, mut request, builds, present, groups, .. } = prepare(daemon, a, Purpose::DryRun).await?;
     for image in builds.iter().flat_map(|build| &build.names) {
         out::note(format!("{image} is not built in a dry run, so a change of its sources does not show"));
         // Without an upload of this name, the managers would not know its digest.
@@ -196,5 +207,5 @@ async fn dry_run(daemon: &Connection, a: &Up) -> Result<ExitCode, Failure> {
             users.for_each(|spec| before.put_into(spec));
         }
     }
-    diff(&client, request, None).await
+    diff(&client, folded(&groups, request)?, None).await
 }

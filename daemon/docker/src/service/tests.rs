@@ -59,6 +59,7 @@ fn web() -> pb::Service {
         update: Some(pb::UpdatePolicy { parallelism: Some(1), delay_ms: 2, ..Default::default() }),
         publish: vec![port(0, "ingress")],
         sidecars: vec![pb::Sidecar {
+            member: None,
             name: "log".into(),
             container: Some(pb::ContainerSpec { image: "log:1".into(), ..Default::default() }),
             resources: None,

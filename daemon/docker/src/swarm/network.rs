@@ -113,6 +113,8 @@ pub fn parse_create(body: &[u8]) -> Result<pb::NetworkSpec, Invalid> {
         encrypted,
         host_access,
         ipv6_is_outgoing: false,
+        hosts: Default::default(),
+        spared: Default::default(),
     };
     sent.refuse_unread().map(|()| spec)
 }

@@ -1,7 +1,6 @@
 //! What a user's change does to data and to ports, found by comparing the states before and after it. So the messages do not depend
 //! on which command has made the change.
 
-mod addresses;
 mod copies;
 mod data;
 mod databases;
@@ -54,7 +53,9 @@ impl Consequences {
             let [old, Some(new)] = sides(&row) else { continue };
             split::check(old, new, after, &mut found);
             found.refusals.extend(copies::of_one_off(new, [before, after]).filter(|_| old.is_none()));
-            addresses::check(old, new, [before, after], &mut found);
+            // From level 9 on, `apply` has refused this already.
+            let unmet = after.check_fixed(new, old.map(|it| &it.spec)).err();
+            found.refusals.extend(unmet.map(|why| Invalid::because("networks", &new.spec.name, why.to_string())));
             found.warnings.extend(networks::of_ports(old.map(|it| &it.spec), &new.spec, after));
             found.warnings.extend(fits_nowhere(old, new, after));
             found.warnings.extend(freezes_with_a_manager(old, new, after));

@@ -95,7 +95,7 @@ impl<'h, 'a> Hosts<'h, 'a> {
     ) -> Result<(), String> {
         let (state, service, networks) = (self.board.state, self.service, &self.at(version).spec.networks);
         let has_room = || {
-            let requires_one = service.spec.networks.iter().any(|it| it.fixed.is_required);
+            let requires_one = service.spec.networks.iter().any(|it| it.fixed.is_required || it.fixed.mac.is_some());
             !requires_one && state.check_free_addresses(networks).is_ok()
         };
         if *self.addresses.entry(version).or_insert_with(has_room) {

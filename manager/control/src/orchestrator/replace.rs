@@ -12,10 +12,10 @@
 mod empty;
 mod serving;
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use shoal_common::{
-    Timestamp,
+    LogIndex, NodeId, Timestamp,
     task::{Slot, TaskState},
 };
 use shoal_state::{Service, State, TaskChange};
@@ -24,7 +24,7 @@ use super::{
     budget::Budget,
     goal::{Cause, Goal},
     hosts::Hosts,
-    silence,
+    preparation, silence,
 };
 use crate::{
     board::{Replaced, TaskView},
@@ -185,8 +185,16 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         // Keep the task for the return of its host, unless there is nothing to keep, or the two cannot coexist.
         let gives_up = !old.is_running() || !self.may_run_twice(old, goal);
         let wish = Wish { old: Some(Replaced { task: old.task, ends_first: gives_up }), ..Wish::of(slot) };
-        let (spec_version, node) = match self.choose(goal, wish) {
-            Ok((version, node)) => (version, Some(node)),
+        // The old task may be serving without its daemon, and its successor cuts it off.
+        let takes_address = service.spec.networks.iter().any(|it| self.state.follows_slot(self.service, it.network));
+        let chosen = if takes_address && old.is_running() {
+            self.prepared_for(old, goal, wish)
+        } else {
+            self.choose(goal, wish).map(Some)
+        };
+        let (spec_version, node) = match chosen {
+            Ok(Some((version, node))) => (version, Some(node)),
+            Ok(None) => return Standing::Moving,
             Err(why) => return self.block(old, None, why),
         };
         let why_pending = String::new();
@@ -197,6 +205,50 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             self.draft.push(TaskChange::CreateSuccessor { old: old.task.id, spec_version, node, why_pending });
         }
         Standing::Moving
+    }
+
+    /// Like [`Self::choose`], but `None` until that host has prepared for the task.
+    fn prepared_for(
+        &mut self,
+        old: TaskView<'a>,
+        goal: &Goal<'r>,
+        wish: Wish<'_>,
+    ) -> Result<Option<(LogIndex, NodeId)>, String> {
+        let (state, mut refused) = (self.state, BTreeSet::new());
+        let replaced = Replaced { task: old.task, ends_first: true };
+        let mut why_not = None;
+        if let Some(begun) =
+            state.preparations.get(&(self.service.id, old.task.slot)).filter(|it| it.old == old.task.id)
+        {
+            let host = state.hostname(begun.node);
+            match preparation::failure(self.service, begun, begun.node, self.now, &mut self.draft) {
+                Some(failure)
+                    if self.draft.waits(begun.since, preparation::PAUSE, self.now) || begun.status.is_under_way() =>
+                {
+                    refused.extend(begun.refused.iter().chain([&begun.node]));
+                    why_not = Some(format!("{host} cannot run the new task: {}", failure.why));
+                }
+                None if [goal.version, goal.good].contains(&begun.spec_version)
+                    && self.hosts.accepts(begun.spec_version, begun.node, replaced, false) =>
+                {
+                    self.draft
+                        .explain(old.task.id, false, || stays(old, None, &format!("{host} prepares for the new task")));
+                    return Ok((!begun.status.is_under_way()).then_some((begun.spec_version, begun.node)));
+                }
+                Some(_) | None => {}
+            }
+        }
+        let (spec_version, node) = match (self.choose(goal, Wish { avoids: &refused, ..wish }), why_not) {
+            // The preparation stays on record, so that the next attempt comes after a pause.
+            (Err(_), Some(why)) => {
+                self.draft.explain(old.task.id, true, || stays(old, None, &why));
+                return Ok(None);
+            }
+            (chosen, _) => chosen?,
+        };
+        let is_ready = self.hosts.is_ready(spec_version, node);
+        self.draft.push(TaskChange::Prepare { old: old.task.id, spec_version, node, is_ready, refused });
+        Ok(None)
     }
 
     fn may_run_twice(&mut self, silent: TaskView<'a>, goal: &Goal<'r>) -> bool {

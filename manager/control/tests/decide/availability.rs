@@ -67,6 +67,7 @@ enum Planted {
     AssignmentsAllowNoRestart,
     HostsKeepDeadBackends,
     AddressesPassWithoutConfirmation,
+    HostsConfirmUnseenSubnets,
     HostsProbeOnlyAlone,
     HostsTrustOnlyTheLog,
     StuckLeaderCountsAsManager,
@@ -107,7 +108,7 @@ impl World {
         let hosts = 2 + random.below(4) as u64;
         let mut lab = Lab::new(hosts);
         Self {
-            overlay: lab.network("blue", "10.1.0.0/24"),
+            overlay: lab.network("blue", "10.1.255.0/24"),
             dependency_back_at: 0,
             lab,
             hosts: (1..=hosts).map(|n| Host::new(NodeId(n), n)).collect(),
@@ -163,6 +164,7 @@ impl World {
         self.pass(8)?;
         for _ in 0..EVENTS {
             self.happen();
+            self.grow_subnet();
             let seconds = [0, 1, 1, 2, 4, 7, 12, 25][self.random.below(8)];
             self.pass(seconds)?;
         }
@@ -228,6 +230,7 @@ impl World {
             self.elect_holder();
             laws::data_has_one_writer(&self.hosts, self.clock)?;
             self.addresses_have_one_holder()?;
+            self.hosts_know_all_addresses()?;
             if self.has_leader() {
                 self.watch_hosts();
                 self.lead_on()?;
@@ -392,6 +395,7 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law G", Planted::AssignmentsAllowNoRestart, 11),
         ("law G", Planted::HostsKeepDeadBackends, 152),
         ("law H", Planted::AddressesPassWithoutConfirmation, 5),
+        ("law H", Planted::HostsConfirmUnseenSubnets, 0),
         ("law I", Planted::HostsProbeOnlyAlone, 114),
         ("law I", Planted::HostsTrustOnlyTheLog, 100),
         ("law I", Planted::StuckLeaderCountsAsManager, 93),

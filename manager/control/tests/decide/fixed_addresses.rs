@@ -5,10 +5,11 @@ use shoal_common::{
     lan::LanReport,
     network::{Driver, MacvlanOptions},
     node::{Availability, Liveness},
+    preparation::PreparationStatus,
     service::{EndpointMode, FixedAddresses, Mode, NetworkAttachment, ServiceSpec, UpdateOrder},
     task::TaskState,
 };
-use shoal_state::{Command, StackNetwork, StackService, StackSpec, Unmet};
+use shoal_state::{Command, StackNetwork, StackService, StackSpec};
 use std::net::Ipv4Addr;
 
 use crate::{
@@ -19,8 +20,15 @@ use crate::{
 
 const FIXED: Ipv4Addr = Ipv4Addr::new(10, 1, 0, 2);
 
-fn fixed(ip: Ipv4Addr, is_required: bool) -> FixedAddresses {
-    FixedAddresses { v4: Some(ip), v6: None, is_required }
+const OTHER: Ipv4Addr = Ipv4Addr::new(10, 1, 0, 99);
+
+fn fixed(ip: Ipv4Addr) -> FixedAddresses {
+    FixedAddresses::new(Some(ip), None, None)
+}
+
+/// As release 0.4 has stored the key of a file.
+fn wished(ip: Ipv4Addr) -> FixedAddresses {
+    FixedAddresses { is_required: false, ..fixed(ip) }
 }
 
 /// The manager takes no tasks, so that any host of a task can be removed.
@@ -69,7 +77,7 @@ fn a_deploy_takes_fixed_addresses_before_automatic_ones() {
     let member = |name, endpoint_mode, ip: Option<Ipv4Addr>| StackService {
         spec: ServiceSpec { endpoint_mode, ..spec(name, 1) },
         networks: vec![(StackNetwork::Existing(blue.network), vec![])],
-        fixed: ip.map(|ip| (0, fixed(ip, false))).into_iter().collect(),
+        fixed: ip.map(|ip| (0, fixed(ip))).into_iter().collect(),
         after: vec![],
     };
     let own = Ipv4Addr::new(10, 1, 0, 3);
@@ -82,18 +90,40 @@ fn a_deploy_takes_fixed_addresses_before_automatic_ones() {
     let command =
         Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: false, unnamed: None, commit: None };
     let said = change(&mut lab, command.clone()).unwrap();
-    assert!(said.starts_with("10.1.0.2 is the virtual IP of dns") && said.lines().count() == 1, "{said}");
+    assert_eq!(said, "");
     lab.settle_in_time();
     assert_eq!((vip(&lab, "dns"), address(&lab, "db")), (FIXED, Some(own)));
     assert_eq!(change(&mut lab, command).unwrap(), "");
 }
 
 #[test]
-fn a_fixed_vip_becomes_the_address_of_the_task_with_dnsrr() {
-    let (mut lab, blue) = lab(Driver::Overlay);
-    for mode in [EndpointMode::Vip, EndpointMode::DnsRr] {
-        deploy(&mut lab, &service("db", &blue, mode, fixed(FIXED, true))).unwrap();
+fn a_change_gives_a_service_another_address_or_another_meaning() {
+    let ways = [EndpointMode::Vip, EndpointMode::DnsRr]
+        .into_iter()
+        .flat_map(|mode| [fixed(FIXED), fixed(OTHER), FixedAddresses::default()].map(|fixed| (mode, fixed)));
+    for (before, (mode, fixed)) in ways.clone().flat_map(|before| ways.clone().map(move |after| (before, after))) {
+        let (mut lab, blue) = lab(Driver::Overlay);
+        for (mode, fixed) in [before, (mode, fixed)] {
+            deploy(&mut lab, &service("db", &blue, mode, fixed)).unwrap();
+            let has = if mode == EndpointMode::Vip { Some(vip(&lab, "db")) } else { address(&lab, "db") };
+            assert!(
+                has.is_some() && fixed.v4.is_none_or(|it| has == Some(it)),
+                "{before:?} to {mode} {fixed:?}: {has:?}"
+            );
+        }
+        let used = lab.state.networks[&blue.network].pools[0].used();
+        assert_eq!(used, 1 + u64::from(mode == EndpointMode::Vip), "{before:?} to {mode} {fixed:?}");
     }
+}
+
+#[test]
+fn a_failed_change_of_the_address_is_rolled_back() {
+    let (mut lab, blue) = lab(Driver::Overlay);
+    for ip in [FIXED, OTHER] {
+        deploy(&mut lab, &service("db", &blue, EndpointMode::DnsRr, fixed(ip))).unwrap();
+    }
+    lab.roll_back(id(&lab, "db"));
+    lab.settle_in_time();
     assert_eq!(address(&lab, "db"), Some(FIXED));
 }
 
@@ -105,14 +135,13 @@ fn a_renamed_service_keeps_its_fixed_address() {
             let services = vec![StackService {
                 spec: ServiceSpec { endpoint_mode, ..spec(name, 1) },
                 networks: vec![(StackNetwork::Existing(blue.network), vec![])],
-                fixed: [(0, fixed(FIXED, false))].into(),
+                fixed: [(0, fixed(FIXED))].into(),
                 after: vec![],
             }];
             let spec = Box::new(StackSpec { services, ..StackSpec::default() });
             let command =
                 Command::DeployStack { name: "shop".parse().unwrap(), spec, prune: true, unnamed: None, commit: None };
-            let said = change(&mut lab, command).unwrap();
-            assert!(!said.contains("automatic"), "{said}");
+            change(&mut lab, command).unwrap();
             lab.settle_in_time();
             let own = address(&lab, name).unwrap();
             assert_eq!(if endpoint_mode == EndpointMode::Vip { vip(&lab, name) } else { own }, FIXED);
@@ -124,11 +153,11 @@ fn a_renamed_service_keeps_its_fixed_address() {
 fn the_next_task_tries_a_fixed_address_for_which_another_machine_has_answered() {
     let [_, macvlan] = drivers();
     let (mut lab, blue) = lab(macvlan);
-    let spec = service("db", &blue, EndpointMode::DnsRr, fixed(FIXED, false));
+    let spec = service("db", &blue, EndpointMode::DnsRr, wished(FIXED));
     lab.propose(Command::CreateService { spec: Box::new(spec) }).unwrap();
     lab.lead();
     let (db, task) = (id(&lab, "db"), first(&lab, id(&lab, "db")));
-    let report = LanReport { released: [].into(), answered: [(task.id, FIXED.into())].into() };
+    let report = LanReport { grown: [].into(), released: [].into(), answered: [(task.id, FIXED.into())].into() };
     lab.propose(Command::ReportLan { node: task.node.unwrap(), report }).unwrap();
     lab.settle_in_time();
     assert!(address(&lab, "db").is_some_and(|automatic| automatic != FIXED));
@@ -138,43 +167,59 @@ fn the_next_task_tries_a_fixed_address_for_which_another_machine_has_answered() 
 }
 
 #[test]
-fn an_address_that_cannot_be_had_is_a_warning_unless_it_is_required() {
+fn the_log_refuses_an_address_that_cannot_be_had() {
     let (mut lab, blue) = lab(Driver::Overlay);
-    deploy(&mut lab, &service("dns", &blue, EndpointMode::Vip, fixed(FIXED, true))).unwrap();
-    let free = Ipv4Addr::new(10, 1, 0, 99);
+    deploy(&mut lab, &service("dns", &blue, EndpointMode::Vip, fixed(FIXED))).unwrap();
     type Change = fn(&mut ServiceSpec);
-    let cases: [(Ipv4Addr, Change, &str); 5] = [
+    let cases: [(Ipv4Addr, Change, &str); 6] = [
         (FIXED, |_| {}, "in use by the VIP of service dns"),
-        (Ipv4Addr::new(10, 1, 0, 1), |_| {}, "not an address inside 10.1.0.0/24"),
-        (Ipv4Addr::new(10, 2, 0, 9), |_| {}, "not an address inside 10.1.0.0/24"),
-        (free, |it| it.mode = Mode::Replicated { replicas: 2 }, "one replica"),
-        (free, |it| it.update.order = UpdateOrder::StartFirst, "stop-first"),
+        (FIXED, |it| it.endpoint_mode = EndpointMode::Vip, "in use by the VIP of service dns"),
+        (Ipv4Addr::new(10, 1, 0, 1), |_| {}, "an address inside 10.1.0.0/24"),
+        (Ipv4Addr::new(10, 2, 0, 9), |_| {}, "an address inside 10.1.0.0/24"),
+        (OTHER, |it| it.mode = Mode::Replicated { replicas: 2 }, "'endpoint_mode: vip'"),
+        (OTHER, |it| it.update.order = UpdateOrder::StartFirst, "stop-first"),
     ];
-    for (nth, (ip, change, reason)) in cases.into_iter().enumerate() {
-        let name = format!("s{nth}");
-        for is_required in [true, false] {
-            let mut spec = service(&name, &blue, EndpointMode::DnsRr, fixed(ip, is_required));
-            change(&mut spec);
-            let said = deploy(&mut lab, &spec);
-            assert_eq!(said.is_err(), is_required, "{said:?}");
-            assert!(said.unwrap_or_else(|refusal| refusal).contains(reason), "{reason}");
-        }
-        assert!(address(&lab, &name).is_some_and(|automatic| automatic != ip));
+    for (ip, change, reason) in cases {
+        let mut spec = service("db", &blue, EndpointMode::DnsRr, fixed(ip));
+        change(&mut spec);
+        let refusal = lab.propose(Command::CreateService { spec: Box::new(spec) }).unwrap_err().to_string();
+        assert!(refusal.contains(reason), "{refusal}");
     }
 }
 
 #[test]
-fn an_existing_service_keeps_its_addresses_and_its_tasks() {
+fn a_service_of_the_last_release_goes_on_without_its_address() {
+    let (mut lab, blue) = lab(Driver::Overlay);
+    deploy(&mut lab, &service("dns", &blue, EndpointMode::Vip, fixed(FIXED))).unwrap();
+    deploy(&mut lab, &service("db", &blue, EndpointMode::DnsRr, wished(FIXED))).unwrap();
+    let db = id(&lab, "db");
+    lab.update(db, |spec| spec.forced += 1);
+    lab.settle_in_time();
+    assert!(address(&lab, "db").is_some_and(|automatic| automatic != FIXED));
+    assert!(deploy(&mut lab, &service("db", &blue, EndpointMode::DnsRr, fixed(FIXED))).is_err());
+}
+
+#[test]
+fn the_present_address_is_fixed_without_a_new_task() {
     for mode in [EndpointMode::Vip, EndpointMode::DnsRr] {
         let (mut lab, blue) = lab(Driver::Overlay);
         deploy(&mut lab, &service("db", &blue, mode, FixedAddresses::default())).unwrap();
-        let db = id(&lab, "db");
-        let before = (first(&lab, db).id, lab.service(db).vips.clone(), address(&lab, "db"));
-        let said = deploy(&mut lab, &service("db", &blue, mode, fixed(Ipv4Addr::new(10, 1, 0, 99), false))).unwrap();
-        assert!(said.contains("'shoal down'"), "{said}");
-        assert_eq!((first(&lab, db).id, lab.service(db).vips.clone(), address(&lab, "db")), before);
-        let present = if mode == EndpointMode::Vip { vip(&lab, "db") } else { before.2.unwrap() };
-        deploy(&mut lab, &service("db", &blue, mode, fixed(present, true))).expect("the present address can be fixed");
+        let task = first(&lab, id(&lab, "db")).id;
+        let present = if mode == EndpointMode::Vip { vip(&lab, "db") } else { address(&lab, "db").unwrap() };
+        deploy(&mut lab, &service("db", &blue, mode, fixed(present))).unwrap();
+        assert_eq!(first(&lab, id(&lab, "db")).id, task);
+    }
+}
+
+#[test]
+fn the_only_task_has_its_mac_address() {
+    for driver in drivers() {
+        let ((mut lab, blue), mac) = (lab(driver), "02:00:00:00:00:07".parse().ok());
+        let spec = |name| service(name, &blue, EndpointMode::Vip, FixedAddresses::new(None, None, mac));
+        deploy(&mut lab, &spec("db")).unwrap();
+        deploy(&mut lab, &ServiceSpec { forced: 1, ..spec("db") }).unwrap();
+        assert_eq!(Some(first(&lab, id(&lab, "db")).endpoints[0].mac), mac);
+        assert!(deploy(&mut lab, &spec("other")).unwrap_err().contains("service db"));
     }
 }
 
@@ -182,7 +227,7 @@ fn an_existing_service_keeps_its_addresses_and_its_tasks() {
 fn the_only_task_has_its_fixed_address_after_each_end_that_is_known() {
     for driver in drivers() {
         let (mut lab, blue) = lab(driver);
-        let spec = service("db", &blue, EndpointMode::DnsRr, fixed(FIXED, true));
+        let spec = service("db", &blue, EndpointMode::DnsRr, fixed(FIXED));
         assert_eq!(deploy(&mut lab, &spec).unwrap(), "");
         let db = id(&lab, "db");
         lab.report(first(&lab, db).id, TaskState::Failed);
@@ -192,7 +237,7 @@ fn the_only_task_has_its_fixed_address_after_each_end_that_is_known() {
         assert_eq!(address(&lab, "db"), Some(FIXED));
         lab.scale(db, 0);
         lab.settle_in_time();
-        let other = service("other", &blue, EndpointMode::DnsRr, fixed(FIXED, true));
+        let other = service("other", &blue, EndpointMode::DnsRr, fixed(FIXED));
         assert!(deploy(&mut lab, &other).unwrap_err().contains("in use by the next task db.1"));
         lab.scale(db, 1);
         lab.settle_in_time();
@@ -204,30 +249,42 @@ fn the_only_task_has_its_fixed_address_after_each_end_that_is_known() {
 }
 
 #[test]
-fn a_silent_host_keeps_a_fixed_address_and_only_a_required_one_is_waited_for() {
-    for (driver, is_required) in drivers().into_iter().flat_map(|it| [(it.clone(), false), (it, true)]) {
-        let (mut lab, blue) = lab(driver);
-        deploy(&mut lab, &service("db", &blue, EndpointMode::DnsRr, fixed(FIXED, is_required))).unwrap();
-        let db = id(&lab, "db");
-        let node = first(&lab, db).node.unwrap();
-        lab.liveness(node.0, Liveness::Down);
-        lab.settle_in_time();
-        if is_required {
-            assert!(lab.reasons(db).concat().contains("may still run on"), "{:?}", lab.reasons(db));
-            assert_eq!(Vec::from_iter(lab.live(db).iter().map(|it| it.node)), [Some(node)]);
-            lab.propose(Command::RemoveNode { node, force: false }).unwrap();
-        } else {
-            assert!(address(&lab, "db").is_some_and(|automatic| automatic != FIXED));
-            lab.liveness(node.0, Liveness::Ready);
-            lab.settle_in_time();
-            assert_eq!(lab.state.unmet_address(lab.service(db), blue.network, FIXED.into()), Some(Unmet::ForNextTask));
-            let forced = ServiceSpec { forced: 1, ..lab.service(db).spec.clone() };
-            assert_eq!(deploy(&mut lab, &forced).unwrap(), "");
-        }
-        lab.settle_in_time();
-        assert_eq!(address(&lab, "db"), Some(FIXED), "{is_required}");
-        assert!(lab.state.reservations.is_unused());
+fn on_a_lan_a_silent_host_keeps_a_fixed_address() {
+    let [_, macvlan] = drivers();
+    let (mut lab, blue) = lab(macvlan);
+    deploy(&mut lab, &service("db", &blue, EndpointMode::DnsRr, fixed(FIXED))).unwrap();
+    let db = id(&lab, "db");
+    let node = first(&lab, db).node.unwrap();
+    lab.liveness(node.0, Liveness::Down);
+    lab.settle_in_time();
+    assert!(lab.reasons(db).concat().contains("may still run on"), "{:?}", lab.reasons(db));
+    assert_eq!(Vec::from_iter(lab.live(db).iter().map(|it| it.node)), [Some(node)]);
+    lab.propose(Command::RemoveNode { node, force: false }).unwrap();
+    lab.settle_in_time();
+    assert_eq!(address(&lab, "db"), Some(FIXED));
+}
+
+#[test]
+fn on_an_overlay_the_address_leaves_a_silent_host_once_another_has_prepared() {
+    let (mut lab, blue) = lab(Driver::Overlay);
+    deploy(&mut lab, &service("db", &blue, EndpointMode::DnsRr, fixed(FIXED))).unwrap();
+    let db = id(&lab, "db");
+    let (old, node) = (first(&lab, db).id, first(&lab, db).node.unwrap());
+    lab.pulls_at_once = false;
+    lab.liveness(node.0, Liveness::Down);
+    lab.lead_on();
+    while lab.pulls(|_| PreparationStatus::Failed("no registry".to_owned())) {
+        lab.lead_on();
     }
+    assert_eq!(Vec::from_iter(lab.live(db).iter().map(|it| it.id)), [old]);
+    assert!(lab.reasons(db).concat().contains("no registry"), "{:?}", lab.reasons(db));
+    lab.pulls_at_once = true;
+    lab.settle_in_time();
+    assert_ne!(first(&lab, db).node, Some(node));
+    assert_eq!(address(&lab, "db"), Some(FIXED));
+    lab.liveness(node.0, Liveness::Ready);
+    lab.settle_in_time();
+    assert!(address(&lab, "db") == Some(FIXED) && lab.state.reservations.is_unused());
 }
 
 #[test]
@@ -237,9 +294,9 @@ fn no_fixed_address_is_that_of_a_task_that_was_given_up() {
     let (ip, node) = (address(&lab, "old").unwrap(), first(&lab, id(&lab, "old")).node.unwrap());
     lab.liveness(node.0, Liveness::Down);
     lab.settle_in_time();
-    let said = deploy(&mut lab, &service("dns", &blue, EndpointMode::Vip, fixed(ip, true))).unwrap_err();
+    let said = deploy(&mut lab, &service("dns", &blue, EndpointMode::Vip, fixed(ip))).unwrap_err();
     assert!(said.contains("may still run on"), "{said}");
-    deploy(&mut lab, &service("db", &blue, EndpointMode::DnsRr, fixed(ip, true))).unwrap();
+    deploy(&mut lab, &service("db", &blue, EndpointMode::DnsRr, fixed(ip))).unwrap();
     assert_eq!(address(&lab, "db"), None);
     lab.liveness(node.0, Liveness::Ready);
     lab.settle_in_time();

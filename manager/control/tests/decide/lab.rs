@@ -139,6 +139,8 @@ impl Lab {
             encrypted: None,
             host_access: false,
             ipv6_is_outgoing: false,
+            hosts: Default::default(),
+            spared: Default::default(),
             name: name.parse().unwrap(),
             driver,
             subnets: vec![SubnetSpec {

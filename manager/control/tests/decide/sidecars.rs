@@ -16,7 +16,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 
 fn sidecar(name: &str) -> Sidecar {
     let container = ContainerSpec { image: "busybox".to_owned(), ..ContainerSpec::default() };
-    Sidecar { name: name.parse().unwrap(), container, resources: Default::default() }
+    Sidecar { name: name.parse().unwrap(), container, resources: Default::default(), member: None }
 }
 
 /// A service with one task, which has just started with the sidecars `log` and `proxy`.

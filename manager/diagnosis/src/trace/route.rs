@@ -305,7 +305,11 @@ impl Route {
             self.kind = kind;
         } else if !is_held && !matches!(network.spec.driver, Driver::Macvlan(_)) {
             let (address, name) = (self.address, network.name());
-            let message = format!("nothing on {name} has the address {address}; a task that had it may have ended");
+            let net =
+                network.subnets().find(|it| it.net.contains(&address)).map(|it| it.net.to_string()).unwrap_or_default();
+            let message = format!(
+                "nothing on {name} has the address {address}: a task that had it has ended, or the subnet {net} hides a machine outside"
+            );
             return Err(Verdict::broken(
                 hop("backend", "", format!("a container has {address}")),
                 Code::NoBackend,

@@ -150,6 +150,8 @@ pub(super) fn create_network(dice: &mut Dice) -> Command {
         encrypted: None,
         host_access: false,
         ipv6_is_outgoing: false,
+        hosts: Default::default(),
+        spared: Default::default(),
         name: name.parse().expect("this is a name"),
         driver: Driver::Overlay,
         subnets: Vec::new(),

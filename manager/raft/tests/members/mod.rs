@@ -269,6 +269,8 @@ pub(crate) fn network(name: &str) -> Proposal {
         encrypted: None,
         host_access: false,
         ipv6_is_outgoing: false,
+        hosts: Default::default(),
+        spared: Default::default(),
         name: name.parse().unwrap(),
         driver: Driver::Overlay,
         subnets: Vec::new(),

@@ -76,6 +76,7 @@ impl State {
         self.settle_link_local(before, proposal.by.map(|by| before.rights(by.principal)));
         // The state has to be saved again if a pass above has changed a claim, an upload or a name.
         self.settle_snapshots(before, entry, record.map(|_| command));
+        self.settle_growth();
         self.settle_host_access(before);
         self.queue_failures(before, entry, command);
         self.settle_log_hosts(before, entry);
@@ -145,7 +146,7 @@ impl State {
             Command::PlaceAddress { address, hosts } => self.place_address(*address, hosts, entry.at),
             Command::RemoveAddress { address } => self.remove_address(*address),
             Command::CreateService { spec } => {
-                self.create_service(entry, spec).inspect(|it| self.discard_unnamed_of(it))
+                self.create_service(entry, spec, &Default::default()).inspect(|it| self.discard_unnamed_of(it))
             }
             Command::UpdateService { service, version, spec, rollback } => {
                 self.update_service(entry, *service, *version, spec, *rollback)

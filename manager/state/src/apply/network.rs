@@ -4,6 +4,7 @@ mod change;
 mod data_path;
 mod difference;
 mod floating;
+mod growth;
 mod guest;
 pub(crate) mod host_access;
 mod lan;
@@ -72,7 +73,17 @@ impl State {
         self.begin_turns(entry, &spec)?;
         let id = NetworkId(self.next_id());
         let has_barrier = spec.host_access && self.level >= migration::HAS_BARRIERS;
-        let network = Network { id, spec, vni, pools, created: entry.at, has_barrier, kept_mtu: None };
+        let network = Network {
+            id,
+            spec,
+            vni,
+            pools,
+            created: entry.at,
+            has_barrier,
+            kept_mtu: None,
+            confirmed_by: BTreeSet::new(),
+            named_by: None,
+        };
         self.check_host_access(&network)?;
         self.networks.insert(id, network);
         Ok(Reply::Network(id))
@@ -255,6 +266,8 @@ fn default_bridge_spec(node: NodeId, wanted: DefaultBridge) -> Result<NetworkSpe
         encrypted: None,
         host_access: false,
         ipv6_is_outgoing: false,
+        hosts: Default::default(),
+        spared: Default::default(),
         name: BridgeOptions::DEFAULT_NAME.parse()?,
         driver: Driver::Bridge(BridgeOptions { link: Some(link), is_default: true, ..BridgeOptions::on(node) }),
         subnets: v4.into_iter().chain(v6).collect(),

@@ -31,7 +31,13 @@ use crate::{
 use version::keep_former;
 
 impl State {
-    pub(super) fn create_service(&mut self, entry: Entry, spec: &ServiceSpec) -> Outcome {
+    /// `replaced` are the removed services whose place it takes.
+    pub(super) fn create_service(
+        &mut self,
+        entry: Entry,
+        spec: &ServiceSpec,
+        replaced: &BTreeSet<ServiceId>,
+    ) -> Outcome {
         let spec = self.with_versions(spec)?;
         let spec = &*spec;
         self.check_service(spec)?;
@@ -65,13 +71,14 @@ impl State {
             blocks_link_local: false,
             on_network: Default::default(),
             owner: None,
-            replaces: self.stopping_databases(spec),
+            replaces: &self.stopping_databases(spec) | replaced,
             renamed_from: BTreeSet::new(),
             pending_routes: None,
             retried_since: None,
         };
         service.ingress = self.ingress_ports(&service)?;
         self.settle_service(&mut service, &BTreeSet::new())?;
+        self.require_fixed(&service, None)?;
         self.borrow_claims(spec);
         self.services.insert(id, service);
         Ok(Reply::Service(id, entry.index))
@@ -122,8 +129,9 @@ impl State {
         let before = service.clone();
         self.remember_rollback(&before);
         self.remember_completion(&before);
-        if old.needs_new_tasks(spec) {
-            let live = self.version_of_live_tasks(&before, spec);
+        let renumbers = self.renumbers_task(&before, spec);
+        if old.needs_new_tasks(spec) || renumbers {
+            let live = self.version_of_live_tasks(&before, spec).filter(|_| !renumbers);
             service.spec_version = live.unwrap_or(entry.index);
             service.retried_since = None;
             // Nothing is left to wait for: tasks of this version already run, or the user wants new ones at once.
@@ -161,7 +169,9 @@ impl State {
         if before.spec.publish != spec.publish || self.level < migration::KEEPS_PORTS {
             service.ingress = self.ingress_ports(&service)?;
         }
+        self.make_way_for_fixed(&mut service, &before.spec);
         self.settle_service(&mut service, &before.networks())?;
+        self.require_fixed(&service, Some(&before.spec))?;
         let has_new_version = service.spec_version != before.spec_version;
         self.services.insert(id, service);
         if rollback && has_new_version && before.spec.forced == spec.forced {
@@ -246,6 +256,10 @@ impl State {
         }
     }
 
+    fn require_fixed(&self, service: &Service, before: Option<&ServiceSpec>) -> Result<(), Rejection> {
+        if self.level >= Level::V0_5 { self.check_fixed(service, before) } else { Ok(()) }
+    }
+
     /// Updates VIPs, former ports and indexes to match a service's versions. Addresses are kept where possible. `before` are
     /// the networks that the service was on.
     fn settle_service(&mut self, service: &mut Service, before: &BTreeSet<NetworkId>) -> Result<(), Rejection> {
@@ -255,6 +269,9 @@ impl State {
         let networks: Vec<NetworkId> = service.specs().flat_map(|spec| &spec.networks).map(|it| it.network).collect();
         for network in networks {
             self.services_by_network.insert((network, service.id));
+            if self.wants_vip(service, network) && self.awaits_vip(service, network) {
+                continue;
+            }
             if self.wants_vip(service, network) && !service.vips.contains_key(&network) {
                 let vip = self.take_vip(network, service)?;
                 service.vips.insert(network, vip);

@@ -14,7 +14,7 @@ use shoal_common::{
     service::{Mode, NetworkAttachment, ServiceSpec, UpdateState},
     task::{DesiredState, TaskState},
 };
-use std::{fmt::Display, sync::Arc};
+use std::{collections::BTreeSet, fmt::Display, sync::Arc};
 
 use super::{Entry, not_found};
 use crate::{
@@ -56,6 +56,7 @@ impl State {
             new.extend((did == Did::Changed).then(|| (file.kind, file.name.clone())));
         }
         for network in &spec.networks {
+            let network = &if is_rollback { self.with_grown_subnet(network) } else { network.clone() };
             let (id, mut did) = self.deploy_network(entry, network, spec.policies.get(&network.name).copied())?;
             let mut earlier = self.deploys.get(name).into_iter().flat_map(|deploys| &deploys.present.spec.networks);
             let was_asked_for = earlier.any(|earlier| earlier.name == network.name && earlier.host_access);
@@ -92,7 +93,8 @@ impl State {
                 }
             }
             let is_recreated = spec.recreated.contains(&service.spec.name);
-            let (id, did) = self.deploy_service(entry, &wanted, is_recreated)?;
+            let replaced = inheritance.map(|it| it.replaces.clone()).unwrap_or_default();
+            let (id, did) = self.deploy_service(entry, &wanted, is_recreated, &replaced)?;
             inheritance.map_or(Ok(()), |from| self.inherit(id, from))?;
             if is_recreated && spec.renewed.contains(&service.spec.name) {
                 self.renew_unnamed(entry, &service.spec.name);
@@ -305,11 +307,12 @@ impl State {
         entry: Entry,
         wanted: &StackService,
         is_recreated: bool,
+        replaced: &BTreeSet<ServiceId>,
     ) -> Result<(ServiceId, Did), Rejection> {
         let spec = self.attached(wanted)?;
         let there = self.services.named(spec.name.as_str());
         let (done, did) = match there.map(|service| (service.id, service.version, service.spec.clone())) {
-            None => (self.create_service(entry, &spec)?, Did::Created),
+            None => (self.create_service(entry, &spec, replaced)?, Did::Created),
             Some((id, version, old)) => {
                 let spec = ServiceSpec { forced: old.forced + u64::from(is_recreated), ..spec };
                 // The slots of a paused update have returned to their last good version, so the same spec tries again.

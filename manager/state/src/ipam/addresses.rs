@@ -171,7 +171,7 @@ impl State {
             let is_v4 = pool.subnet().net.addr().is_ipv4();
             let wanted = if is_v4 { wanted4.map(IpAddr::V4) } else { wanted6.map(IpAddr::V6) };
             let ip = match wanted.or_else(|| on_lan.iter().copied().find(|ip| ip.is_ipv4() == is_v4)) {
-                None => pool.take().expect("a pool with a free address yields one"),
+                None => pool.take_but(&network.spec.spared).expect("a pool with a free address yields one"),
                 Some(ip) if pool.is_used(ip) => {
                     taken = Some(ip);
                     break;

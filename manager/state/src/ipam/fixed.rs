@@ -1,14 +1,15 @@
 //! Addresses that a user has chosen for a service ([`FixedAddresses`]).
 //!
-//! A service takes them when it first needs addresses on a network, and never later, so nothing is renumbered. They become its
-//! VIP. Without a VIP they are reserved for its only task, and that reservation outlasts everything but the service. While the
-//! last task may still run on another host, the next one gets automatic addresses, or waits if the fixed ones are required.
+//! They become its VIP. Without a VIP they are reserved for its only task, and that reservation outlasts everything but the
+//! service. A change that cannot have them is refused. On an overlay, they follow the slot away from a silent host.
+//!
+//! A service that release 0.4 has deployed from a file may lack them. It goes on with automatic ones until its next deploy.
 
 use shoal_common::{
-    Name, NetworkId, Timestamp,
+    Invalid, Level, NetworkId, Timestamp,
     network::Driver,
-    service::{EndpointMode, FixedAddresses, Mode, ServiceSpec, UpdateOrder},
-    task::Slot,
+    service::{EndpointMode, FixedAddresses, NetworkAttachment, ServiceSpec},
+    task::{Endpoint, Slot},
 };
 use std::net::IpAddr;
 
@@ -18,50 +19,19 @@ use crate::{
     state::{Reservation, Service, SlotKey, State, Task, Vip},
 };
 
-/// Why a service does not have an address that its spec names.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Unmet {
-    /// It has no VIP there, and several of its tasks may run at once.
-    SeveralTasks,
-    /// The network does not give out this address. The text says which ones it does.
-    Unsuitable(String),
-    /// This holder has it, or may still have it.
-    Taken(String),
-    /// The service had another address before the spec named this one, or while this one was taken.
-    HasAnother,
-    /// It is free and reserved, but the present task has started without it.
-    ForNextTask,
+fn field(ip: IpAddr) -> &'static str {
+    if ip.is_ipv4() { "ip" } else { "ip6" }
 }
 
-impl Unmet {
-    /// The reason in words, with the way out if there is one.
-    pub fn reason(&self, service: &Name) -> String {
-        match self {
-            Self::SeveralTasks => {
-                "without a virtual IP, that needs one replica, and the order stop-first for updates and rollbacks"
-                    .to_owned()
-            }
-            Self::Unsuitable(why) => why.clone(),
-            Self::Taken(holder) => format!("it is in use by {holder}"),
-            Self::HasAnother => format!(
-                "a service keeps the address that it has; 'shoal down' or 'shoal service rm {service}' gives that up"
-            ),
-            Self::ForNextTask => {
-                format!("it was in use when the task started; 'shoal service update --force {service}' tries again")
-            }
-        }
-    }
-
-    /// The whole message for a service that works without the address.
-    pub fn described(&self, service: &Name, network: &Name, ip: IpAddr) -> String {
-        format!("{service} has an automatic address on network {network}, and not {ip}: {}", self.reason(service))
-    }
+fn taken(ip: IpAddr, holder: String) -> Rejection {
+    Rejection::AddressTaken { address: ip.to_string(), holder }
 }
 
-/// Whether the service never has two tasks that should run.
-fn has_one_task(spec: &ServiceSpec) -> bool {
-    matches!(spec.mode, Mode::Replicated { replicas: 0 | 1 })
-        && [spec.update, spec.rollback].iter().all(|policy| policy.order == UpdateOrder::StopFirst)
+/// Whether the fixed addresses of an attachment, or their meaning, differ from those of the spec before.
+fn is_changed(attachment: &NetworkAttachment, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> bool {
+    let meaning = |it: &ServiceSpec| (it.endpoint_mode, it.has_one_task());
+    let mut same = before.filter(|it| meaning(it) == meaning(spec)).into_iter().flat_map(|it| &it.networks);
+    !same.any(|it| (it.network, it.fixed) == (attachment.network, attachment.fixed))
 }
 
 impl State {
@@ -74,7 +44,7 @@ impl State {
     /// The addresses that the spec names for the service's only task.
     fn fixed_for_task(&self, service: &Service, network: NetworkId) -> Option<FixedAddresses> {
         let fixed = service.attachment(network).map(|it| it.fixed).filter(|it| !it.is_unset())?;
-        (has_one_task(&service.spec) && !self.fixes_vip(service, network)).then_some(fixed)
+        (service.spec.has_one_task() && !self.fixes_vip(service, network)).then_some(fixed)
     }
 
     /// Whether one of these addresses of a task or a reservation is a fixed address of the service.
@@ -113,9 +83,17 @@ impl State {
                 }),
                 None => self.holder_outside_pool(network, ip).filter(|_| is_reserved),
             };
-            Some(Rejection::AddressTaken { address: ip.to_string(), holder: holder? })
+            Some(taken(ip, holder?))
         });
         awaited.map_or(Ok(()), Err)
+    }
+
+    /// Whether the service's next task takes its fixed addresses from a task that is given up. All other hosts of an overlay then
+    /// lead them to the new task, so the old one is cut off.
+    pub fn follows_slot(&self, service: &Service, network: NetworkId) -> bool {
+        self.level >= Level::V0_5
+            && self.is_overlay(network)
+            && self.fixed_for_task(service, network).is_some_and(|it| it.is_required)
     }
 
     /// Whether the address of this task must not be exchanged for another.
@@ -133,18 +111,20 @@ impl State {
     }
 
     /// Why a service could not take this address now.
-    fn obstacle(&self, id: NetworkId, ip: IpAddr) -> Option<Unmet> {
+    fn obstacle(&self, id: NetworkId, ip: IpAddr) -> Option<Rejection> {
         let network = self.networks.get(&id)?;
+        let unsuitable =
+            |why: String| Some(Invalid::because(field(ip), ip, format!("network {} {why}", network.name())).into());
         let Some(pool) = network.pools.iter().find(|pool| pool.subnet().net.addr().is_ipv4() == ip.is_ipv4()) else {
-            return Some(Unmet::Unsuitable("the network has no subnet of that address family".to_owned()));
+            return unsuitable("has no subnet of that address family".to_owned());
         };
         if !pool.offers(ip) {
-            return Some(Unmet::Unsuitable(format!("it is not an address {}", pool.has())));
+            return unsuitable(format!("needs an address {}", pool.has()));
         }
         if pool.is_used(ip) && self.idle_reservations(id, &|reserved| reserved == ip).next().is_none() {
-            return Some(Unmet::Taken(self.holder_of(id, ip)));
+            return Some(taken(ip, self.holder_of(id, ip)));
         }
-        self.lan_of(network).and_then(|lan| lan.holder(ip)).map(|holder| Unmet::Taken(self.described(holder, ip)))
+        self.lan_of(network).and_then(|lan| lan.holder(ip)).map(|holder| taken(ip, self.described(holder, ip)))
     }
 
     /// Takes the VIP of a service: its fixed addresses as far as they are free, and otherwise automatic ones.
@@ -155,6 +135,10 @@ impl State {
             !is_given_up && self.obstacle(network, ip).is_none()
         };
         let (v4, v6) = (fixed.v4.filter(|ip| is_free((*ip).into())), fixed.v6.filter(|ip| is_free((*ip).into())));
+        let is_full = self.check_free_address(network, &[]).is_err();
+        let added =
+            self.networks.get(&network).filter(|_| is_full).and_then(|it| it.pools[0].first_added(&it.spec.spared));
+        let v4 = v4.or(added.and_then(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None }));
         let (v4, v6) = self.take_addresses(network, &holder(&service.spec.name), v4, v6)?;
         Ok(Vip { v4, v6 })
     }
@@ -183,22 +167,135 @@ impl State {
         }
     }
 
-    /// Why the service does not have this fixed address. `None` if it has it.
-    pub fn unmet_address(&self, service: &Service, network: NetworkId, ip: IpAddr) -> Option<Unmet> {
-        let held_outside = || self.holder_outside_pool(network, ip).map(Unmet::Taken);
+    /// The attachments whose required addresses a change from `before` has to provide.
+    fn newly_fixed(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> impl Iterator<Item = NetworkAttachment> {
+        spec.networks.iter().filter(move |it| !it.fixed.is_unset() && is_changed(it, spec, before)).cloned()
+    }
+
+    /// Whether a live task of the service lacks an address that this change gives to its task, or has one that becomes its VIP.
+    pub(crate) fn renumbers_task(&self, service: &Service, spec: &ServiceSpec) -> bool {
+        let endpoints = || self.tasks_of_service(service.id).filter(|it| it.is_live()).flat_map(|it| &it.endpoints);
+        let mut changed = Self::newly_fixed(spec, Some(&service.spec)).filter(|it| it.fixed.is_required);
+        self.level >= Level::V0_5
+            && changed.any(|NetworkAttachment { network, fixed, .. }| {
+                let is_vip = spec.endpoint_mode == EndpointMode::Vip && self.is_overlay(network);
+                let is_wrong =
+                    |it: &Endpoint| fixed.addresses().any(|ip| it.addresses().any(|own| own == ip) == is_vip);
+                endpoints().any(|it| it.network == network && is_wrong(it))
+            })
+    }
+
+    /// Gives up the VIPs and reservations that stand in the way of changed fixed addresses, and reserves those of the task.
+    pub(crate) fn make_way_for_fixed(&mut self, service: &mut Service, before: &ServiceSpec) {
+        for NetworkAttachment { network, fixed, .. } in Vec::from_iter(Self::newly_fixed(&service.spec, Some(before))) {
+            if !fixed.is_required || self.level < Level::V0_5 {
+                continue;
+            }
+            let lacks_one = |vip: &&Vip| fixed.addresses().any(|ip| vip.addresses().all(|own| own != ip));
+            let is_for_task = self.fixed_for_task(service, network).is_some();
+            if let Some(vip) = service.vips.get(&network).filter(|vip| is_for_task || lacks_one(vip)).copied() {
+                service.vips.remove(&network);
+                self.release_vip(network, &service.spec.name, vip);
+            }
+            let own = self.reservations.of_service(network, service.id).filter(|(_, it)| {
+                let held = fixed.addresses().filter(|ip| it.addresses().any(|own| own == *ip)).count();
+                if is_for_task { held < fixed.addresses().count() } else { held > 0 }
+            });
+            for key in Vec::from_iter(own.map(|(key, _)| key)) {
+                self.end_reservation(key, &service.spec.name);
+            }
+            if self.fixed_reservation(service, network).is_none() {
+                self.reserve_fixed(network, service, service.updated);
+            }
+        }
+    }
+
+    /// Whether the service has no VIP on this network yet, because a task of its own still has that address.
+    pub(crate) fn awaits_vip(&self, service: &Service, network: NetworkId) -> bool {
+        let fixed =
+            service.attachment(network).map(|it| it.fixed).filter(|it| it.is_required && self.level >= Level::V0_5);
+        let is_held = |ip| self.task_with_address(service, network, ip).is_some();
+        !service.vips.contains_key(&network) && fixed.is_some_and(|it| it.addresses().any(is_held))
+    }
+
+    /// Releases the endpoint of a task that has ended, if its address has to become a VIP, and takes that. Returns whether it has.
+    pub(super) fn pass_to_vip(&mut self, task: &Task, endpoint: &Endpoint) -> bool {
+        let network = endpoint.network;
+        let mut lacking =
+            self.services_of_network(network).filter(|it| self.level >= Level::V0_5 && !it.vips.contains_key(&network));
+        let waits = |it: &&Service| {
+            self.wants_vip(it, network)
+                && it.attachment(network).is_some_and(|it| endpoint.addresses().any(|ip| it.fixed.contains(ip)))
+        };
+        let Some(mut service) = lacking.find(waits).cloned() else { return false };
+        drop(lacking);
+        self.release_addresses(network, &holder(&task.service_name), endpoint.addresses());
+        let vip = self.take_vip(network, &service).expect("the task has freed an address of each family");
+        service.vips.insert(network, vip);
+        self.services.insert(service.id, service);
+        true
+    }
+
+    /// Refuses the change from `before` to this stored service, unless that has each address that the change fixes.
+    pub fn check_fixed(&self, service: &Service, before: Option<&ServiceSpec>) -> Result<(), Rejection> {
+        for NetworkAttachment { network, fixed, .. } in Self::newly_fixed(&service.spec, before) {
+            fixed
+                .addresses()
+                .filter(|_| fixed.is_required)
+                .try_for_each(|ip| self.check_address(service, network, ip))?;
+            let Some(mac) = fixed.mac else { continue };
+            let has_it = |it: &&Service| {
+                it.id != service.id && it.attachment(network).is_some_and(|it| it.fixed.mac == Some(mac))
+            };
+            if let Some(other) = self.services_of_network(network).find(has_it) {
+                return Err(Rejection::AddressTaken { address: mac.to_string(), holder: holder(&other.spec.name) });
+            }
+            let own = self.tasks_of_network(network).filter(|it| it.service_name == service.spec.name);
+            if own.flat_map(|it| &it.endpoints).all(|it| it.mac != mac) {
+                self.refuse_mac_on(network, mac)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_address(&self, service: &Service, network: NetworkId, ip: IpAddr) -> Result<(), Rejection> {
+        let name = &service.spec.name;
         let has_it = match service.vips.get(&network) {
             Some(vip) => vip.addresses().any(|own| own == ip),
-            None if !has_one_task(&service.spec) => return Some(Unmet::SeveralTasks),
-            None if self
-                .fixed_reservation(service, network)
-                .is_some_and(|(_, it)| it.addresses().any(|own| own == ip)) =>
-            {
-                let stays = |task: &Task| task.is_live() && task.spec_version == service.spec_version;
-                let runs_without = self.tasks_of_service(service.id).any(|task| stays(task) && task.node.is_some());
-                return runs_without.then(|| held_outside().unwrap_or(Unmet::ForNextTask));
+            None if !service.spec.has_one_task() && !self.fixes_vip(service, network) => {
+                let or = if self.is_overlay(network) {
+                    "; for several, write 'endpoint_mode: vip' under 'deploy', or give --endpoint-mode vip"
+                } else {
+                    ""
+                };
+                let why = format!(
+                    "it is that of the only task of {name}, which needs one replica, and the order stop-first for updates and rollbacks{or}"
+                );
+                return Err(Invalid::because(field(ip), ip, why).into());
             }
-            None => self.task_with_address(service, network, ip).is_some(),
+            None => {
+                self.fixed_reservation(service, network).is_some_and(|(_, it)| it.addresses().any(|own| own == ip))
+                    || self.task_with_address(service, network, ip).is_some()
+            }
         };
-        (!has_it).then(|| self.obstacle(network, ip).or_else(held_outside).unwrap_or(Unmet::HasAnother))
+        if has_it {
+            return Ok(());
+        }
+        let held = self.obstacle(network, ip).or_else(|| Some(taken(ip, self.holder_outside_pool(network, ip)?)));
+        let why =
+            || format!("{name} keeps another address until all hosts run release 0.5, or the network has none left");
+        Err(held.unwrap_or_else(|| Invalid::because(field(ip), ip, why()).into()))
+    }
+
+    /// Checks that the service's next task can have its MAC address, and that all hosts take its fixed address for the network's.
+    pub(super) fn check_ready_for_task(&self, service: &Service, network: NetworkId) -> Result<(), Rejection> {
+        let Some(fixed) = service.attachment(network).map(|it| it.fixed).filter(|it| !it.is_unset()) else {
+            return Ok(());
+        };
+        let (pool, own) = (&self.network(network)?.pools[0], self.fixed_for_task(service, network));
+        if let Some(ip) = own.and_then(|it| it.addresses().find(|ip| pool.is_unconfirmed(*ip))) {
+            return Err(Invalid::because(field(ip), ip, "a host has yet to confirm the larger subnet").into());
+        }
+        fixed.mac.map_or(Ok(()), |mac| self.refuse_mac_on(network, mac))
     }
 }

@@ -6,7 +6,7 @@
 //! [`State::overlapped_links`] lists the links that are not avoided.
 
 use ipnet::{IpNet, Ipv4Net};
-use shoal_common::NodeId;
+use shoal_common::{Level, NodeId};
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use crate::{
@@ -47,13 +47,22 @@ impl State {
         IpNet::aggregate(&nodes.flat_map(|node| &node.description.routes).copied().collect())
     }
 
-    /// The IPv4 ranges around the links of the hosts (or only of the host `on`), where other machines are likely to be.
+    /// Whether this route of a host stands for its name server. A real route is reported with a shorter prefix.
+    pub fn is_name_server(&self, route: &IpNet) -> bool {
+        self.level >= Level::V0_5 && route.prefix_len() == route.max_prefix_len()
+    }
+
+    /// The IPv4 ranges around the links and name servers of the hosts (or only of the host `on`), where other machines are likely to be.
     pub(crate) fn surroundings(&self, on: Option<NodeId>) -> Vec<IpNet> {
         if self.level < migration::AVOIDS_SURROUNDINGS {
             return Vec::new();
         }
         let nodes = self.nodes.values().filter(|node| !node.left && on.is_none_or(|on| on == node.id));
-        let links = nodes.flat_map(|node| &node.description.underlay).filter(|link| link.addr().is_ipv4());
+        let links = nodes.flat_map(|node| {
+            let name_servers = node.description.routes.iter().filter(|it| self.is_name_server(it));
+            node.description.underlay.iter().chain(name_servers)
+        });
+        let links = links.filter(|link| link.addr().is_ipv4());
         let mut ranges = BTreeSet::new();
         ranges.extend(links.map(|link| IpNet::new_assert(link.addr(), SURROUNDINGS_PREFIX_LEN).trunc()));
         Vec::from_iter(ranges)

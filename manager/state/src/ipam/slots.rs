@@ -11,7 +11,7 @@
 //! [`super::release`] says when a reservation ends unused.
 
 use shoal_common::{
-    NetworkId, NodeId, ServiceId, TaskId,
+    Level, NetworkId, NodeId, ServiceId, TaskId,
     data::SlotName,
     service::NetworkAttachment,
     task::{Endpoint, Slot, TaskState},
@@ -39,8 +39,12 @@ impl State {
             let Some(old) = ending.filter(|old| old.endpoints.iter().any(|it| it.network == network)) else {
                 return self.check_slot_address(service, slot, network, None);
             };
-            // A task that ends leaves an address, but that of a silent host keeps a fixed one.
-            self.silent_node(old).map_or(Ok(()), |_| self.refuse_without_required(service, network))
+            // A task that ends leaves an address. On a LAN, that of a silent host keeps the fixed ones.
+            if self.silent_node(old).is_none() || self.follows_slot(service, network) {
+                return Ok(());
+            }
+            self.refuse_without_required(service, network)?;
+            if self.is_overlay(network) { Ok(()) } else { self.check_ready_for_task(service, network) }
         })
     }
 
@@ -52,7 +56,8 @@ impl State {
         node: Option<NodeId>,
     ) -> Result<(), Rejection> {
         let reserved = self.reservation_for(service, slot, network).map(|(_, it)| it);
-        let passes = reserved.is_some_and(|it| self.passes_to(network, &it, node));
+        self.check_ready_for_task(service, network)?;
+        let passes = reserved.is_some_and(|it| self.passes_to(service, network, &it, node));
         if !passes {
             self.refuse_without_required(service, network)?;
         }
@@ -82,7 +87,9 @@ impl State {
             let (network, link) = (attachment.network, u8::try_from(task.endpoints.len()).unwrap_or(u8::MAX));
             let (kept4, kept6) = self.redeem(task, network, node).map(|it| (it.v4, it.v6)).unwrap_or_default();
             let (v4, v6) = self.take_addresses(network, &holder(&task.service_name), kept4, kept6)?;
-            let mut endpoint = Endpoint { network, link, mac: self.free_mac(network, v4), v4, v6 };
+            let mac = self.services.get(&task.service).and_then(|service| service.attachment(network)?.fixed.mac);
+            let mut endpoint =
+                Endpoint { network, link, mac: mac.unwrap_or_else(|| self.free_mac(network, v4)), v4, v6 };
             endpoint.addresses().for_each(|ip| self.reservations.forget_unconfirmed(network, ip));
             self.release_unusable(&mut endpoint, task.spec.containers());
             self.index_endpoint(task.id, &endpoint);
@@ -96,7 +103,7 @@ impl State {
     fn redeem(&mut self, task: &Task, network: NetworkId, node: NodeId) -> Option<Reservation> {
         let service = self.services.get(&task.service)?;
         let (key, reserved) = self.reservation_for(service, task.slot, network)?;
-        let passes = self.passes_to(network, &reserved, Some(node));
+        let passes = self.passes_to(service, network, &reserved, Some(node));
         let stays = !passes
             && self.is_fixed(service, network, reserved.addresses())
             && self.check_free_address(network, &[]).is_ok();
@@ -113,10 +120,12 @@ impl State {
     }
 
     /// Whether a task may take these addresses on this node, or without a node on any.
-    fn passes_to(&self, network: NetworkId, reserved: &Reservation, node: Option<NodeId>) -> bool {
+    fn passes_to(&self, service: &Service, network: NetworkId, reserved: &Reservation, node: Option<NodeId>) -> bool {
+        let follows = self.follows_slot(service, network) && self.is_fixed(service, network, reserved.addresses());
+        let is_over = |end: &Unconfirmed| Some(end.node) == node || (follows && Some(end.task) == reserved.task);
         let lan = self.networks.get(&network).and_then(|it| self.lan_of(it));
         reserved.addresses().all(|ip: IpAddr| {
-            self.reservations.unconfirmed.get(&(network, ip)).is_none_or(|end| Some(end.node) == node)
+            self.reservations.unconfirmed.get(&(network, ip)).is_none_or(is_over)
                 && lan.as_ref().is_none_or(|lan| lan.holder(ip).is_none())
         })
     }
@@ -126,6 +135,9 @@ impl State {
         task.ports.clear();
         for endpoint in std::mem::take(&mut task.endpoints) {
             self.unindex_endpoint(task.id, &endpoint);
+            if self.pass_to_vip(task, &endpoint) {
+                continue;
+            }
             if self.level < migration::KEEPS_ADDRESSES || !self.reserve_for_next(task, &endpoint) {
                 self.release_addresses(endpoint.network, &holder(&task.service_name), endpoint.addresses());
             }
@@ -156,6 +168,21 @@ impl State {
             self.count_holder(network, &holder(&name));
             let reserved = Reservation { v4: endpoint.v4, v6: endpoint.v6, task: Some(task.id), since };
             self.reservations.slots.insert(key, reserved);
+            // The service has changed the fixed address of the other family.
+            let lacks = |it: &&Service| {
+                let mut fixed = it
+                    .attachment(network)
+                    .into_iter()
+                    .filter(|it| it.fixed.is_required)
+                    .flat_map(|it| it.fixed.addresses());
+                self.level >= Level::V0_5
+                    && self.is_fixed(it, network, endpoint.addresses())
+                    && fixed.any(|ip| endpoint.addresses().all(|own| own != ip))
+            };
+            if let Some(service) = self.services.get(&key.1).filter(lacks).cloned() {
+                self.end_reservations(network, &service);
+                self.reserve_fixed(network, &service, since);
+            }
         }
         if let Some(node) = host.filter(|_| key.is_some() || (is_given_up && self.is_overlay(network))) {
             let end = Unconfirmed { node, task: task.id, since, is_given_up };

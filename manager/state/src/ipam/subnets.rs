@@ -6,7 +6,10 @@ use shoal_common::{
     network::{Driver, NetworkSpec},
     subnet::{DEFAULT_POOL, SubnetSpec},
 };
-use std::{collections::BTreeMap, net::Ipv6Addr};
+use std::{
+    collections::BTreeMap,
+    net::{Ipv4Addr, Ipv6Addr},
+};
 
 use crate::{
     command::ClusterSettings,
@@ -27,6 +30,12 @@ const LOCAL_POOLS: [(&str, u8); 7] = [
     ("192.168.0.0/16", 20),
     ("10.128.0.0/9", 20),
 ];
+
+/// An automatic subnet begins a block with this prefix length while there is one, so that it can grow.
+const ROOM_PREFIX_LEN: u8 = 20;
+/// Where a new cluster begins in the default pool. LANs are usually at its beginning, and the defaults of Kubernetes, k3s and
+/// Podman are below or far above.
+const FIRST_OF_DEFAULT_POOL: Ipv4Addr = Ipv4Addr::new(10, 171, 0, 0);
 
 pub(crate) fn local_pools() -> [(Ipv4Net, u8); 7] {
     LOCAL_POOLS.map(|(pool, length)| (pool.parse().expect("a constant that is a subnet"), length))
@@ -88,7 +97,7 @@ impl State {
 
     /// Refuses a subnet that overlaps a host's own link: the host could not tell a container from a neighbour. (On a
     /// macvlan they are neighbours.) A local network can only clash with that host's and with the cluster's networks.
-    fn refuse_overlap(&self, net: IpNet, driver: &Driver, allowed: bool) -> Result<(), Rejection> {
+    pub(crate) fn refuse_overlap(&self, net: IpNet, driver: &Driver, allowed: bool) -> Result<(), Rejection> {
         let here = driver.node();
         let on_the_underlay = matches!(driver, Driver::Macvlan(_));
         let links = if on_the_underlay { Vec::new() } else { self.links_met(here) };
@@ -130,9 +139,23 @@ impl State {
         let after = self.last_subnet_v4.map_or(0, |last| u64::from(u32::from(last.broadcast())) + 1);
         let first = from.iter().take(1).map(|pool| (pool, if start.is_some() { after } else { 0 }));
         let rest = from.iter().skip(1).chain(before).chain(from.iter().take(1)).map(|pool| (pool, 0));
-        let places: Vec<_> = first.chain(rest).map(|(pool, at)| (*pool, settings.subnet_prefix_len, at)).collect();
-        let found = self.first_free(&places, None, self.avoided_surroundings(&settings.address_pools));
-        let net = found.ok_or_else(|| self.pools_are_full(&settings.address_pools))?;
+        let (mut starts, length) = (Vec::from_iter(first.chain(rest)), settings.subnet_prefix_len);
+        let mut lengths = vec![length];
+        if self.level >= Level::V0_5 {
+            let high = (&DEFAULT_POOL, u64::from(FIRST_OF_DEFAULT_POOL.to_bits()));
+            if let Some(at) = starts.iter().position(|it| *it == (&DEFAULT_POOL, 0)) {
+                starts.insert(at, high);
+            }
+            lengths.insert(0, length.min(ROOM_PREFIX_LEN));
+            lengths.dedup();
+        }
+        // A pool that is too small for any room keeps its turn.
+        let block_in = |pool: &Ipv4Net, block: u8| if pool.prefix_len() > block { length } else { block };
+        let places =
+            lengths.iter().flat_map(|block| starts.iter().map(move |(pool, at)| (**pool, block_in(pool, *block), *at)));
+        let found = self.first_free(&Vec::from_iter(places), None, self.avoided_surroundings(&settings.address_pools));
+        let block = found.ok_or_else(|| self.pools_are_full(&settings.address_pools))?;
+        let net = Ipv4Net::new_assert(block.addr(), length);
         self.last_subnet_v4 = Some(net);
         settled(IpNet::V4(net))
     }

@@ -5,9 +5,11 @@
 
 use imbl::ordmap::DiffItem;
 use shoal_common::{
-    NetworkId, Timestamp, UserId,
+    Level, NetworkId, Timestamp, UserId,
     container::Wanted,
+    gateway,
     network::NetworkSpec,
+    policy::PolicyMode,
     route::Route,
     service::{ContainerSpec, ServiceSpec},
     user::{Grant, Right, Stacks},
@@ -250,10 +252,35 @@ impl Effect<'_> {
         let had: Vec<&ServiceSpec> = old.into_iter().flat_map(Service::all_specs).collect();
         let is_new = |name: &(NetworkId, &str)| had.iter().all(|had| !names_of_service(had).any(|had| had == *name));
         names_of_service(spec).filter(is_new).try_for_each(|(network, name)| self.is.may_name(network, name))?;
+        self.outgoing_rules(spec, &had)?;
         let is_judged =
             |route: &&Route| self.was.keeps_owners() || old.is_none_or(|old| !old.spec.routes.contains(route));
         spec.routes.iter().filter(is_judged).try_for_each(|route| self.was.may_route(&route.host))?;
         spec.images().try_for_each(|image| self.was.may_pull(image))
+    }
+
+    /// The owner of an enforced network decides where its services may connect. A rollback returns to rules that were granted.
+    fn outgoing_rules(self, spec: &ServiceSpec, had: &[&ServiceSpec]) -> Checked {
+        let state = self.is.state;
+        let carriers = |spec: &ServiceSpec| {
+            let networks = Vec::from_iter(spec.networks.iter().filter_map(|it| state.networks.get(&it.network)));
+            let of_family = |is_v4: bool| {
+                let ways = networks.iter().filter(|it| it.subnets().any(|it| it.net.addr().is_ipv4() == is_v4));
+                Some(gateway::default_route(ways.map(|it| (it.id, it.spec.exit())))?.0)
+            };
+            BTreeSet::from_iter([true, false].into_iter().filter_map(of_family))
+        };
+        let is_enforced = |id: &NetworkId| state.level >= Level::V0_5 && state.policy_of(*id) == PolicyMode::Enforce;
+        for network in carriers(spec).into_iter().filter(is_enforced).filter_map(|id| state.networks.get(&id)) {
+            let is_granted =
+                |rule| had.iter().any(|it| it.allowed.to.contains(rule) && carriers(it).contains(&network.id));
+            if let Some(rule) = spec.allowed.to.iter().find(|rule| !is_granted(rule)) {
+                let what =
+                    format!("allow-to {rule} of service {}, on the enforced network {}", spec.name, network.name());
+                self.is.need(Right::Deploy, Object::Network(network), &what)?;
+            }
+        }
+        Ok(())
     }
 
     fn container(self, [old, new]: [Option<&Container>; 2]) -> Checked {
@@ -291,7 +318,7 @@ impl Effect<'_> {
     fn network(self, sides: [Option<&Network>; 2]) -> Checked {
         match sides {
             // Its addresses are taken and released by services and containers, which are judged themselves.
-            [Some(old), Some(new)] if old.spec == new.spec => Ok(()),
+            [Some(old), Some(new)] if old.spec == new.spec && old.subnets().eq(new.subnets()) => Ok(()),
             [old, new] => {
                 old.map_or(Ok(()), |old| self.was.may_touch(Object::Network(old), "network"))?;
                 let Some(new) = new else { return Ok(()) };

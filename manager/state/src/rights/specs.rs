@@ -91,7 +91,7 @@ impl Rights<'_> {
             snapshots: _,
         } = spec;
         self.need(Right::Deploy, object, &format_args!("service {name}"))?;
-        let sidecars = sidecars.iter().map(|Sidecar { container, name: _, resources: _ }| container);
+        let sidecars = sidecars.iter().map(|Sidecar { container, name: _, resources: _, member: _ }| container);
         [container].into_iter().chain(sidecars).try_for_each(|container| self.may_have(object, container, true))?;
         // The effect of a command judges the names of routes.
         for (kind, name) in routes.iter().flat_map(Route::files) {
@@ -220,6 +220,8 @@ impl Rights<'_> {
             labels: _,
             encrypted: _,
             ipv6_is_outgoing: _,
+            hosts: _,
+            spared: _,
             host_access,
         } = spec;
         self.need(Right::Deploy, object, &format_args!("network {name}"))?;
@@ -356,6 +358,7 @@ fn privileges(spec: &ContainerSpec, judges_ulimits: bool) -> impl Iterator<Item 
     } = spec;
     let Tuning {
         devices,
+        has_no_network: _,
         unconfined,
         apparmor,
         oom_score_adj,

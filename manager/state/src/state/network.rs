@@ -3,7 +3,7 @@
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 use shoal_common::{Name, NetworkId, NodeId, Subnet, Timestamp, Vni, network::NetworkSpec};
-use std::{iter::successors, sync::Arc};
+use std::{collections::BTreeSet, iter::successors, sync::Arc};
 
 use crate::{
     pool::{Pool, overlap},
@@ -28,6 +28,12 @@ pub struct Network {
     /// until the last guest has gone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_mtu: Option<shoal_common::Mtu>,
+    /// While a subnet grows: the hosts that have confirmed its prefix.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub confirmed_by: BTreeSet<NodeId>,
+    /// The team that has changed the network's static names. `None`: only root has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub named_by: Option<shoal_common::owner::Owner>,
 }
 
 impl Network {
@@ -37,6 +43,10 @@ impl Network {
 
     pub fn subnets(&self) -> impl Iterator<Item = &Subnet> {
         self.pools.iter().map(|p| p.subnet())
+    }
+
+    pub fn is_growing(&self) -> bool {
+        self.pools.iter().any(Pool::is_growing)
     }
 
     /// The first subnets of the two networks that overlap.
@@ -54,6 +64,7 @@ pub enum NetworkKey {
     Vni(Vni),
     Subnet(IpNet),
     HostAccess,
+    Growing,
 }
 
 impl Row for Network {
@@ -64,6 +75,7 @@ impl Row for Network {
         let mut keys = vec![NetworkKey::Name(self.name().as_str().into()), NetworkKey::Host(self.spec.driver.node())];
         keys.extend(self.vni.map(NetworkKey::Vni));
         keys.extend(self.spec.host_access.then_some(NetworkKey::HostAccess));
+        keys.extend(self.is_growing().then_some(NetworkKey::Growing));
         keys.extend(self.subnets().map(|subnet| NetworkKey::Subnet(subnet.net.trunc())));
         keys
     }

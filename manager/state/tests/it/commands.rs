@@ -137,15 +137,16 @@ fn subnets_of_the_default_pool_avoid_the_surroundings_of_hosts_while_there_are_o
         w.state.networks.get(&id).unwrap().subnets().next().unwrap().net.to_string()
     };
     // The other hosts have 10.0.2.128/25.
-    let (now, default, link) = (Level::KNOWN, &["10.0.0.0/8"][..], &["10.1.200.0/24"][..]);
+    let (now, default, link) = (Level::KNOWN, &["10.0.0.0/8"][..], &["10.171.200.0/24"][..]);
     for (level, pools, routes, expected) in [
-        (now, default, &[][..], "10.2.0.0/24"),
-        (now, default, &["10.2.0.0/23"], "10.2.2.0/24"),
+        (now, default, &[][..], "10.172.0.0/24"),
+        (now, default, &["10.172.0.0/23"], "10.172.16.0/24"),
         (
             now,
             default,
             &[
                 "10.0.0.0/24",
+                "10.1.0.0/16",
                 "10.2.0.0/15",
                 "10.4.0.0/14",
                 "10.8.0.0/13",
@@ -154,9 +155,9 @@ fn subnets_of_the_default_pool_avoid_the_surroundings_of_hosts_while_there_are_o
                 "10.64.0.0/10",
                 "10.128.0.0/9",
             ],
-            "10.0.1.0/24",
+            "10.0.16.0/24",
         ),
-        (now, &["10.0.0.0/16", "10.9.0.0/16"], &[], "10.0.0.0/24"),
+        (now, &["10.0.0.0/16", "10.9.0.0/16"], &[], "10.0.16.0/24"),
         (Level(7), default, &[], "10.0.0.0/24"),
     ] {
         assert_eq!(subnet(level, pools, link, routes, network("blue", &[])), expected, "{level} {pools:?} {routes:?}");

@@ -126,8 +126,10 @@ fn a_silent_hosts_address_stays_taken_until_its_report_or_its_removal() {
         w.apply(Command::SetLiveness { nodes: vec![(NodeId(3), Liveness::Down)] }).unwrap();
         assert_eq!(w.orchestrate(vec![TaskChange::Orphan { task }, TaskChange::Forget { task }]), 2);
         let released = assignment(&w.state, NodeId(3)).unwrap().node.unwrap().given_up;
-        let report =
-            |node| Command::ReportLan { node, report: LanReport { released: released.clone(), answered: [].into() } };
+        let report = |node| Command::ReportLan {
+            node,
+            report: LanReport { grown: [].into(), released: released.clone(), answered: [].into() },
+        };
         w.apply(report(NodeId(2))).unwrap();
         for wish in [Attachment::to(lan), at(lan, 8)] {
             assert!(refusal(&mut w, wish).contains("task web.1, which may still run on w3"));
@@ -148,7 +150,11 @@ fn an_automatic_address_makes_way_for_another_machine_and_the_pool_is_never_used
 }
 
 fn answer_for(w: &mut World, id: WorkloadId) -> u8 {
-    let report = LanReport { released: [].into(), answered: [(id, [198, 51, 100, last(w, id)].into())].into() };
+    let report = LanReport {
+        grown: [].into(),
+        released: [].into(),
+        answered: [(id, [198, 51, 100, last(w, id)].into())].into(),
+    };
     w.apply(Command::ReportLan { node: NodeId(2), report }).unwrap();
     last(w, id)
 }
@@ -190,7 +196,7 @@ fn a_running_container_stops_for_a_lost_address_but_not_for_one_that_it_has_just
     let answered = [early, late].map(|id| (id, w.state.containers[&id].endpoints.last().unwrap().v4.unwrap().into()));
     w.apply(Command::ReportLan {
         node: NodeId(2),
-        report: LanReport { released: [].into(), answered: answered.into() },
+        report: LanReport { grown: [].into(), released: [].into(), answered: answered.into() },
     })
     .unwrap();
     assert_eq!([early, late].map(|id| w.state.containers[&id].is_serving()), [false, true]);

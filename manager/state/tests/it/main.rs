@@ -7,6 +7,7 @@ mod containers;
 mod encryption;
 mod epoch;
 mod files;
+mod growth;
 mod guards;
 mod guests;
 mod history;

@@ -69,7 +69,7 @@ fn a_deploy_and_an_update_change_labels_attachable_and_mtu_and_nothing_else() {
         labels_remove: vec!["old".into()],
         attachable: Some(false),
         mtu: Some(MtuChoice::Bytes(Mtu::MIN)),
-        encrypted: None,
+        ..NetworkChange::default()
     };
     let (before, id) = world(Level::KNOWN, labelled("old", ""));
     for command in [deploy(wanted.clone()), update(id, change)] {
@@ -107,7 +107,7 @@ fn any_other_change_is_refused_with_its_field_and_both_values() {
     let mut ranged = own();
     ranged.subnets[0].ip_range = Some("10.5.0.8/29".parse().unwrap());
     for (wanted, change) in [
-        (spec(&["10.5.0.0/24"]), "subnet from 10.5.0.0/28 to 10.5.0.0/24"),
+        (spec(&["10.5.0.0/29"]), "subnet from 10.5.0.0/28 to 10.5.0.0/29"),
         (spec(&[]), "subnet from 10.5.0.0/28 to automatic"),
         (ranged, "subnet from 10.5.0.0/28 to 10.5.0.0/28 (ip-range 10.5.0.8/29)"),
         (NetworkSpec { ipv6: true, ..own() }, "ipv6 from false to true"),

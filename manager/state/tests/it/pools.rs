@@ -119,11 +119,11 @@ fn unusable_pools_are_refused() {
 #[test]
 fn the_default_pool_avoids_the_surroundings_of_hosts_beside_an_added_pool() {
     let mut w = World::three_nodes();
-    let underlay = ["10.0.2.0/24", "172.30.9.0/24"].map(|it| it.parse().unwrap()).into();
+    let underlay = ["10.171.2.0/24", "172.30.9.0/24"].map(|it| it.parse().unwrap()).into();
     let description = NodeDescription { underlay, ..description("w2") };
     w.apply(Command::DescribeNode { node: NodeId(2), description }).unwrap();
     w.apply(change(&["172.30.0.0/24", "10.0.0.0/8"], &[], &[])).unwrap();
-    assert_eq!(["a", "b"].map(|name| create(&mut w, name).unwrap()), ["172.30.0.0/24", "10.1.0.0/24"]);
+    assert_eq!(["a", "b"].map(|name| create(&mut w, name).unwrap()), ["172.30.0.0/24", "10.172.0.0/24"]);
 }
 
 #[test]

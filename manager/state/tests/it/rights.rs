@@ -75,6 +75,27 @@ fn an_anonymous_volume_needs_no_grant_unless_its_name_could_be_somebodys() {
 }
 
 #[test]
+fn only_the_owner_of_an_enforced_network_adds_an_outgoing_rule() {
+    let mut w = World::three_nodes();
+    let [shared, own] = ["platform_net", "shop_net"].map(|name| w.network(network(name, &[])));
+    for network in [shared, own] {
+        w.apply(Command::SetPolicy { network, mode: shoal_common::policy::PolicyMode::Enforce }).unwrap();
+    }
+    let ana = w.user("ana", &["deploy:shop", "use:platform"]);
+    let with = |networks: &[_], rules: &[&str], replicas| {
+        let mut spec = service("shop_web", replicas, networks);
+        spec.allowed.to.extend(rules.iter().map(|it| it.parse::<shoal_common::policy::AllowTo>().unwrap()));
+        deploy("shop", spec)
+    };
+    let (all, one) = ("0.0.0.0/0", "192.0.2.7/32:443");
+    w.by(ana, None, with(&[own, shared], &[all], 1)).unwrap();
+    assert_eq!(lacking(w.by(ana, None, with(&[shared, own], &[all], 1))).as_deref(), Some("deploy:platform"));
+    w.apply(with(&[shared], &[one], 1)).unwrap();
+    w.by(ana, None, with(&[shared], &[one], 2)).unwrap();
+    assert_eq!(lacking(w.by(ana, None, with(&[shared], &[one, all], 2))).as_deref(), Some("deploy:platform"));
+}
+
+#[test]
 fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
     let mut w = World::three_nodes();
     let bank = w.network(network("bank_default", &[]));
@@ -125,7 +146,7 @@ fn each_way_out_of_a_stack_needs_its_grant_on_every_path_to_a_container() {
         way(&mut spec);
         let mut in_sidecar = ServiceSpec { networks: spec.networks.clone(), ..plain.clone() };
         let (name, container, resources) = ("side".parse().unwrap(), spec.container.clone(), spec.resources);
-        in_sidecar.sidecars.push(shoal_common::service::Sidecar { name, container, resources });
+        in_sidecar.sidecars.push(shoal_common::service::Sidecar { name, container, resources, member: None });
         // An admin has deployed it, and then the plain one.
         let mut w = w.clone();
         w.apply(deploy("shop", spec.clone())).unwrap();

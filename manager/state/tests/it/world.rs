@@ -171,6 +171,8 @@ pub(crate) fn network(name: &str, subnets: &[&str]) -> NetworkSpec {
         encrypted: None,
         host_access: false,
         ipv6_is_outgoing: false,
+        hosts: Default::default(),
+        spared: Default::default(),
         name: name.parse().unwrap(),
         driver: Driver::Overlay,
         subnets: subnets.iter().map(subnet).collect(),

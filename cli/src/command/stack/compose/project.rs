@@ -2,7 +2,7 @@
 
 use shoal_client::{Client, projects, services, state::TaskExt as _, wait::tasks};
 use shoal_common::{Name, setting::ONE_OFF};
-use shoal_compose::{Stack, service_name};
+use shoal_compose::{Group, Stack, service_name};
 use shoal_docker::task::row;
 use shoal_flags::args::stack;
 use shoal_proto::pb;
@@ -65,6 +65,42 @@ impl Project {
         Ok(Self { client, name, file, keys, deployed })
     }
 
+    fn groups(&self) -> &[Group] {
+        self.file.as_ref().map_or(&[], |file| &file.groups)
+    }
+
+    /// The service of the cluster that runs this service of the file.
+    fn service(&self, key: &str) -> String {
+        Group::service_of(self.groups(), &service_name(self.name.as_str(), key)).to_owned()
+    }
+
+    /// The containers of a service's tasks that these words select, or all without words. Each has its key, and its name if it is
+    /// a sidecar.
+    pub(super) fn parts(&self, service: &str, words: &[String]) -> Vec<(String, Option<String>)> {
+        let Some(group) = Group::with(self.groups(), service) else {
+            return vec![(self.key(service).to_owned(), None)];
+        };
+        let named =
+            group.members.iter().filter(|it| words.is_empty() || words.iter().any(|word| self.split(word).0 == it.key));
+        named.map(|it| (it.key.clone(), (it != group.main()).then(|| it.sidecar()))).collect()
+    }
+
+    /// The name of the sidecar that this word selects.
+    pub(super) fn sidecar(&self, word: &str) -> Option<String> {
+        self.parts(&self.service(self.split(word).0), &[word.to_owned()]).pop()?.1
+    }
+
+    /// Says which other services a command for these words acts on too.
+    pub(super) fn note_groups(&self, words: &[String]) {
+        for group in self.groups() {
+            let keys = Vec::from_iter(group.members.iter().map(|it| it.key.as_str()));
+            let named = keys.iter().filter(|key| words.iter().any(|word| self.split(word).0 == **key)).count();
+            if (1..keys.len()).contains(&named) {
+                crate::out::note(format!("{} share a network, so this acts on all of them", keys.join(", ")));
+            }
+        }
+    }
+
     /// The key of a service in the file.
     pub(super) fn key<'a>(&'a self, service: &'a str) -> &'a str {
         let key = self.keys.iter().find(|key| service_name(self.name.as_str(), key) == service).map(String::as_str);
@@ -84,7 +120,7 @@ impl Project {
         let words = Vec::from_iter(words.iter().map(|word| self.split(word)));
         let services = self.services(&Vec::from_iter(words.iter().map(|(key, _)| (*key).to_owned())))?;
         let with_slots = |service: String| {
-            let own = words.iter().filter(|(key, _)| service_name(self.name.as_str(), key) == service);
+            let own = words.iter().filter(|(key, _)| self.service(key) == service);
             let named: Option<_> = own.map(|(_, slot)| slot.map(|slot| format!("{service}.{slot}"))).collect();
             Slots { named: named.unwrap_or_default(), service }
         };
@@ -94,7 +130,7 @@ impl Project {
     /// The deployed services with these keys, or all if there are no keys. Each comes after those that it depends on.
     pub(super) fn services(&self, keys: &[String]) -> Result<Vec<String>, Failure> {
         let mut names = self.deployed.clone().unwrap_or_default();
-        let name = |key: &String| service_name(self.name.as_str(), key);
+        let name = |key: &String| self.service(key);
         let is_unknown = |key: &&String| !names.contains(&name(key)) && !self.keys.contains(key);
         if let Some(key) = keys.iter().find(|key| is_unknown(key) || self.split(key).1.is_some()) {
             return Err(match self.split(key) {
@@ -105,11 +141,11 @@ impl Project {
             });
         }
         names.retain(|it| keys.is_empty() || keys.iter().any(|key| name(key) == *it));
-        let services = self.file.iter().flat_map(|stack| &stack.project.services);
-        let dependencies = services.flat_map(|(name, service)| {
-            service.depends_on.keys().map(|on| pb::Dependency {
+        let services = self.file.iter().flat_map(|stack| stack.project.services.keys());
+        let dependencies = services.filter(|name| Group::service_of(self.groups(), name) == *name).flat_map(|name| {
+            self.dependencies(name).map(|on| pb::Dependency {
                 service: name.clone(),
-                on: on.clone(),
+                on: on.to_owned(),
                 until: String::new(),
             })
         });
@@ -117,9 +153,17 @@ impl Project {
     }
 
     /// The services on which this one depends, as far as the file is known.
-    pub(super) fn dependencies(&self, service: &str) -> impl Iterator<Item = &String> {
-        let own = self.file.as_ref().and_then(|file| file.project.services.get(service));
-        own.into_iter().flat_map(|it| it.depends_on.keys())
+    pub(super) fn dependencies(&self, service: &str) -> impl Iterator<Item = &str> {
+        let whole = Group::service_of(self.groups(), service).to_owned();
+        let members =
+            Group::with(self.groups(), service).map(|it| Vec::from_iter(it.members.iter().map(|it| it.name.clone())));
+        let own = members
+            .unwrap_or_else(|| vec![whole.clone()])
+            .into_iter()
+            .filter_map(|name| self.file.as_ref()?.project.services.get(&name));
+        own.flat_map(|it| it.depends_on.keys())
+            .map(|on| Group::service_of(self.groups(), on))
+            .filter(move |on| *on != whole)
     }
 
     /// These keys, and those of all that they need.

@@ -12,7 +12,7 @@ use super::project::Project;
 use crate::{command::show, failure::Failure, out, table::ports::folded};
 
 /// All fields but `Node` have Compose's names.
-#[derive(Serialize)]
+#[derive(Clone, Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct Row {
     #[serde(rename = "ID")]
@@ -65,11 +65,11 @@ pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
                 Some(_) => "starting",
                 None => "",
             };
-            rows.push(Row {
+            let whole = Row {
                 id: row.id,
                 name: row.name,
                 project: project.name.to_string(),
-                service: project.key(&asked.service).to_owned(),
+                service: String::new(),
                 image: row.image,
                 node: row.node,
                 state,
@@ -81,7 +81,20 @@ pub(super) async fn print(project: &Project, a: &Ps) -> Result<(), Failure> {
                 },
                 exit_code: row.exit_code.unwrap_or_default(),
                 ports: if row.ports.is_empty() { shoal_docker::service::row(service).ports } else { row.ports },
-            });
+            };
+            for (key, sidecar) in project.parts(&asked.service, &a.services.keys) {
+                let mut row = Row { service: key, ..whole.clone() };
+                let mut specs = service.spec.iter().flat_map(|it| &it.sidecars);
+                if let Some(spec) = specs.find(|it| Some(&it.name) == sidecar.as_ref()) {
+                    let container = spec.container.clone().unwrap_or_default();
+                    let is_checked = container.health.is_some_and(|it| it.test.len() > 1);
+                    // A task runs once its sidecars are healthy.
+                    let health = if task.state() == Some(TaskState::Running) { "healthy" } else { "starting" };
+                    (row.name, row.image) = (format!("{}/{}", row.name, spec.name), container.image);
+                    row.health = if is_checked && !has_ended { health } else { "" };
+                }
+                rows.push(row);
+            }
         }
     }
     rows.sort_by(|a, b| (&a.service, a.name.len(), &a.name).cmp(&(&b.service, b.name.len(), &b.name)));

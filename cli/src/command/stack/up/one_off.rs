@@ -2,13 +2,13 @@
 
 use shoal_client::{Client, networks, pin::same, state::Outcome};
 use shoal_common::{copy::CopyPath, setting::SENT_FILES};
-use shoal_compose::service_name;
+use shoal_compose::{Group, service_name};
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
 
 use super::{Prepared, Purpose, prepare, ship};
 use crate::{
-    command::stack::{converge::converge, copies, deploy},
+    command::stack::{converge::converge, copies, deploy, groups::folded},
     connection::Connection,
     failure::{Exit, Failure},
     out,
@@ -22,15 +22,22 @@ pub(in crate::command::stack) async fn provide(
     key: &str,
     start: impl AsyncFnOnce(&[String]) -> Result<(), Failure>,
 ) -> Result<pb::ServiceSpec, Failure> {
-    let Prepared { client, mut request, mut builds, packed, present, selection, .. } =
+    let Prepared { client, mut request, mut builds, packed, present, selection, groups, .. } =
         prepare(daemon, a, Purpose::OneOff).await?;
     let (stack, name) = (request.name.clone(), service_name(&request.name, key));
+    if let Some(group) = Group::with(&groups, &name) {
+        let why = format!(
+            "{key} is on the network of {}, which a new container cannot join: use 'shoal compose exec {key}'",
+            group.owner().key
+        );
+        return Err(Failure::usage(why));
+    }
     let deployed = || present.iter().flat_map(|it| &it.spec);
     if a.build {
         request.services.iter().try_for_each(|spec| refuse_other_files(spec, &present))?;
     }
     let needed = deployed().map(|it| it.name.clone()).filter(|it| *it != name && selection.deployed.contains(it));
-    let needed = Vec::from_iter(needed);
+    let needed = Vec::from_iter(needed.filter(|it| Group::service_of(&groups, it) == it));
     if !needed.is_empty() {
         let kept = |name: &String| pb::StackChange {
             kind: "service".to_owned(),
@@ -73,6 +80,7 @@ pub(in crate::command::stack) async fn provide(
         base.ok_or_else(|| Failure::new(Exit::NotFound, format!("the project {stack} has no service {key}")))?;
     keep_versions(&mut base, &present);
     keep_missing(&client, &mut request).await?;
+    request = folded(&groups, request)?;
     request.is_for_one_off = true;
     // Without anything to deploy, the call still checks the external volumes.
     request.dry_run = request.services.is_empty() && request.networks.is_empty() && request.files.is_empty();

@@ -6,7 +6,7 @@ use shoal_common::{
     service::FailureAction,
     setting::{self, NEVER_PULLS},
 };
-use shoal_compose::{Loaded, Stack};
+use shoal_compose::{Group, Loaded, Stack};
 use shoal_flags::args::stack::{Project, Up};
 use shoal_proto::pb;
 use std::collections::BTreeSet;
@@ -31,7 +31,7 @@ use crate::{
             default_route,
             deploy::{Resolve, pin},
             files::{StackFiles, failed},
-            find, history,
+            find, groups, history,
             recorded::{self, Notes, Recorded},
         },
         upgrade::notices,
@@ -55,8 +55,11 @@ pub(super) struct Prepared {
     pub(super) request: pb::DeployStackRequest,
     pub(super) builds: Vec<Build>,
     pub(super) packed: Vec<Packed>,
-    /// The cluster's services before the deploy.
+    /// The cluster's services before the deploy. Here and in `request`, each member of a group is a service.
     pub(super) present: Vec<pb::Service>,
+    /// The same as the cluster has them.
+    pub(super) services: Vec<pb::Service>,
+    pub(super) groups: Vec<Group>,
     pub(super) choices: Choices,
     pub(super) selection: Selection,
 }
@@ -119,7 +122,8 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
         None => given?,
     };
     let selection = Selection::of(&loaded, &stack, a)?;
-    let (hosts, present, claims) = (hosts?, present?, claims?);
+    let (hosts, services, claims) = (hosts?, present?, claims?);
+    let present = groups::unfolded(&name, &services);
     let mut notes = if purpose == Purpose::DryRun { Notes::default() } else { Notes::after(&last) };
     find::override_note(flags, &files).iter().for_each(|note| notes.once(note));
     let project = (purpose != Purpose::OneOff).then(|| recorded::next(flags));
@@ -188,7 +192,10 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     request.commit = history::commit(files.directory());
     request.copies = packed.iter().filter_map(|it| Some(it.copy.as_ref()?.message())).collect();
     recreate::by_flags(&mut request, a, &deployed.claims);
-    selection.restrict(&mut request, &stack, &present);
+    selection.restrict(&mut request, &stack, &services);
+    if purpose != Purpose::OneOff {
+        groups::check(&client, &stack, &request, &services).await?;
+    }
     let listed = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
     let networks = Vec::from_iter(listed.iter().filter_map(|it| it.spec.clone()));
     if !has_rules {
@@ -219,8 +226,8 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
         let action = it.deploy.update_config.as_ref().map(|config| config.failure_action);
         it.up.has_failure_action && action != Some(FailureAction::Rollback)
     });
-    let staying = staying.map(|(name, _)| name.clone()).collect();
+    let staying = staying.map(|(name, _)| Group::service_of(&stack.groups, name).to_owned()).collect();
     let built = stack.project.services.iter().filter(|(_, it)| it.build.is_some()).map(|(name, _)| name.clone());
     let choices = Choices { staying, built: built.collect(), renewed: request.renewed.clone() };
-    Ok(Prepared { client, request, builds, packed, present, choices, selection })
+    Ok(Prepared { client, request, builds, packed, present, services, groups: stack.groups, choices, selection })
 }

@@ -2,7 +2,7 @@
 //! command does not name.
 
 use shoal_client::state::Outcome;
-use shoal_compose::{Loaded, Stack, service_name};
+use shoal_compose::{Group, Loaded, Stack, service_name};
 use shoal_flags::args::stack::Up;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
@@ -33,6 +33,8 @@ impl Selection {
             if let Some(service) = services.get(&next).filter(|_| deployed.insert(next.clone()) && !a.no_deps) {
                 open.extend(service.depends_on.keys().cloned());
             }
+            let members = Group::with(&stack.groups, &next).into_iter().flat_map(|it| &it.members);
+            open.extend(members.map(|it| it.name.clone()).filter(|it| !deployed.contains(it)));
         }
         let missing = loaded.missing_dependencies.iter().filter(|(key, _)| !a.no_deps && deployed.contains(&name(key)));
         let missing = Vec::from_iter(missing.map(|(_, error)| error.clone()));
@@ -56,7 +58,9 @@ impl Selection {
             let specs = present.iter().filter_map(|service| service.spec.as_ref());
             request.services.extend(specs.filter(|spec| self.others.contains(&spec.name)).cloned());
         }
-        let users = || request.services.iter().filter_map(|spec| stack.project.services.get(&spec.name));
+        let sent = BTreeSet::from_iter(request.services.iter().map(|spec| spec.name.as_str()));
+        let is_sent = |name: &String| sent.contains(Group::service_of(&stack.groups, name));
+        let users = || stack.project.services.iter().filter(|(name, _)| is_sent(name)).map(|(_, it)| it);
         request.networks.retain(|network| users().any(|it| it.networks.contains_key(&network.name)));
         request.policies.retain(|network, _| users().any(|it| it.networks.contains_key(network)));
         request.files.retain(|file| users().any(|it| it.uses_secret(&file.name) || it.uses_config(&file.name)));

@@ -7,8 +7,8 @@ use shoal_common::{
     Invalid, Reference,
     port::{NamedPort, Publish},
     service::{
-        Amount, Constraint, ConstraintKey, HOST_NETWORK, Job, Mode, NetworkAttachment, Placement, Resources,
-        RestartCondition, RestartPolicy, ServiceSpec, UpdatePolicy, generic::Need,
+        Amount, Constraint, ConstraintKey, HOST_NETWORK, Job, Mode, NO_NETWORK, NetworkAttachment, Placement,
+        Resources, RestartCondition, RestartPolicy, ServiceSpec, UpdatePolicy, generic::Need,
     },
 };
 use shoal_json::Object;
@@ -59,6 +59,7 @@ pub(super) fn spec(sent: &Object, present: &Spec, minor: u16) -> Result<Spec, In
         ..present.clone()
     };
     spec.leave(HOST_NETWORK);
+    spec.leave(NO_NETWORK);
     networks(task, sent, present)?.into_iter().for_each(|attachment| spec.join(attachment));
     Ok(spec)
 }

@@ -106,7 +106,7 @@ fn an_update_keeps_what_its_client_cannot_express() {
     container.mounts[1].bind_data = "shared".into();
     container.ports.push(pb::NamedPort { name: "admin".into(), port: 81, protocol: "tcp".into() });
     let sidecar = Some(pb::ContainerSpec { image: "log".into(), ..Default::default() });
-    own.sidecars.push(pb::Sidecar { name: "log".into(), container: sidecar, resources: None });
+    own.sidecars.push(pb::Sidecar { name: "log".into(), container: sidecar, ..Default::default() });
     (own.job.as_mut().unwrap().schedule, own.publish[0].host_ip) = ("0 3 * * *".into(), "127.0.0.1".into());
     own.placement.as_mut().unwrap().rebalances = true;
     own.placement.as_mut().unwrap().replace_after = "never".into();

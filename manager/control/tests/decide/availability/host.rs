@@ -285,6 +285,7 @@ impl World {
         if !is_hung && has_ends(&self.lab.state) {
             self.lab.confirm_ends(node);
         }
+        self.confirm_subnet(index, node);
         self.report_surroundings(index, node);
         self.report(index, node);
         if self.planted == Some(Planted::AddressesPassWithoutConfirmation) {

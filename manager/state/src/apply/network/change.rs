@@ -29,6 +29,10 @@ impl State {
             return Err(Invalid::because("network", &spec.name, "only the settings of its daemon change it").into());
         }
         let wanted = change.applied_to(spec);
+        if wanted.hosts.len() > NetworkSpec::MAX_LISTED {
+            let expected = format!("at most {} for one network", NetworkSpec::MAX_LISTED);
+            return Err(Invalid::new("host", wanted.hosts.len(), expected).into());
+        }
         if change.encrypted.is_some() {
             self.option_encrypted(&wanted, Some(spec))?;
         }
@@ -63,14 +67,27 @@ impl State {
         if let Some(difference) = of_encryption.filter(|_| self.level < Level::V0_5) {
             difference.kind = Kind::Fixed;
         }
-        for kind in [Kind::Fixed, Kind::Mtu, Kind::Attachable] {
+        for difference in differences.iter_mut().filter(|it| it.kind == Kind::Growth && self.level < Level::V0_5) {
+            difference.kind = Kind::Fixed;
+        }
+        for kind in [Kind::Fixed, Kind::Growth, Kind::Mtu, Kind::Attachable] {
             self.refuse_change(network, wanted, &Vec::from_iter(differences.iter().filter(|it| it.kind == kind)))?;
         }
-        let NetworkSpec { labels, attachable, mtu, ipv6_is_outgoing, .. } = wanted.clone();
-        let changed = Network {
-            spec: NetworkSpec { labels, attachable, mtu, ipv6_is_outgoing, encrypted, ..network.spec.clone() },
+        let NetworkSpec { labels, attachable, mtu, ipv6_is_outgoing, hosts, spared, .. } = wanted.clone();
+        let mut changed = Network {
+            spec: NetworkSpec {
+                labels,
+                attachable,
+                mtu,
+                ipv6_is_outgoing,
+                encrypted,
+                hosts,
+                spared,
+                ..network.spec.clone()
+            },
             ..network.clone()
         };
+        network.growth_to(wanted).map_or(Ok(()), |subnet| self.grow(&mut changed, subnet))?;
         let (before, old) = (self.clone(), network.clone());
         self.begin_turns(entry, &changed.spec)?;
         self.networks.insert(id, changed);
@@ -83,6 +100,11 @@ impl State {
         let (id, Some(first)) = (network.id, these.first()) else { return Ok(()) };
         let (users, advice) = match first.kind {
             Kind::Fixed => (listed_users(self.users_of_network(id)), MOVE_USERS),
+            Kind::Growth => {
+                let advice =
+                    "containers of other runtimes and those with NET_ADMIN keep their prefix, so stop them first";
+                (listed_users(self.keeping_their_prefix(id)), advice)
+            }
             Kind::Mtu => {
                 (listed_users(self.guests_named(id)), "containers of other runtimes keep their MTU, so stop them first")
             }

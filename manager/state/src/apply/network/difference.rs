@@ -1,11 +1,12 @@
 //! Compares a network with a spec. Two ways to write the same thing do not differ.
 
+use ipnet::IpNet;
 use shoal_common::{
     Mtu, Subnet, label,
-    network::{Driver, NetworkSpec},
+    network::{Driver, NetworkSpec, StaticNames},
     subnet::{SubnetSpec, nth},
 };
-use std::{collections::BTreeSet, fmt};
+use std::{collections::BTreeSet, fmt, net::IpAddr};
 
 use crate::state::Network;
 
@@ -26,6 +27,8 @@ pub(super) enum Kind {
     Encrypted,
     /// The MTU of an overlay.
     Mtu,
+    /// A larger IPv4 subnet of an overlay. Fixed below level 9.
+    Growth,
     /// The change would renumber workloads, re-create links, change the routes of running programs, or give the network
     /// to another stack.
     Fixed,
@@ -43,6 +46,23 @@ impl Network {
         self.differences(wanted).iter().map(Difference::to_string).collect()
     }
 
+    /// What a named subnet means for this network. One that has grown keeps a gateway that nobody has named.
+    fn settled(&self, named: &SubnetSpec) -> Option<Subnet> {
+        let is_of = |net: IpNet| named.net.contains(&net);
+        let is_named = self.spec.subnets.iter().any(|own| is_of(own.net) && own.gateway.is_some());
+        let kept = self.subnets().find(|it| is_of(it.net) && !is_named).map(|it| it.gateway);
+        SubnetSpec { gateway: named.gateway.or(kept), ..named.clone() }.settle().ok()
+    }
+
+    /// The IPv4 subnet of `wanted`, if it only adds addresses to that of this overlay.
+    pub(super) fn growth_to(&self, wanted: &NetworkSpec) -> Option<Subnet> {
+        let old = self.subnets().next().filter(|_| self.spec.driver == Driver::Overlay)?;
+        let new = self.settled(wanted.subnets.iter().find(|it| it.net.addr().is_ipv4())?)?;
+        let [old_range, new_range] = [old, &new].map(|it| it.ip_range.unwrap_or(it.net));
+        let keeps_all = new.net.contains(&old.net) && new_range.contains(&old_range);
+        (keeps_all && (new.gateway, &new.aux) == (old.gateway, &old.aux) && new != *old).then_some(new)
+    }
+
     pub(super) fn differences(&self, wanted: &NetworkSpec) -> Vec<Difference> {
         // Host access has a command of its own, and `encrypted` may be absent or false.
         let NetworkSpec {
@@ -55,6 +75,8 @@ impl Network {
             mtu,
             labels,
             ipv6_is_outgoing,
+            hosts,
+            spared,
             name: _,
             encrypted: _,
             host_access: _,
@@ -70,8 +92,9 @@ impl Network {
             let named = subnets.iter().find(of_family);
             match (present, named) {
                 (Some(present), Some(named)) => {
-                    let named = named.settle().map_or_else(|_| named.net.to_string(), |it| subnet_text(&it));
-                    compare(Kind::Fixed, "subnet", [subnet_text(present), named]);
+                    let kind = if self.growth_to(wanted).is_some() && is_v4 { Kind::Growth } else { Kind::Fixed };
+                    let named = self.settled(named).map_or_else(|| named.net.to_string(), |it| subnet_text(&it));
+                    compare(kind, "subnet", [subnet_text(present), named]);
                 }
                 (Some(present), None) if is_v4 || *ipv6 => {
                     if own.subnets.iter().any(|it| of_family(&it)) {
@@ -94,6 +117,15 @@ impl Network {
         }
         let kind = if own.driver == Driver::Overlay { Kind::Mtu } else { Kind::Fixed };
         compare(kind, "mtu", [own.mtu, *mtu].map(mtu_text));
+        for name in BTreeSet::from_iter(own.hosts.symmetric_difference(hosts).map(|(name, _)| name)) {
+            let addresses = |all: &StaticNames| listed(all.iter().filter(|(own, _)| own == name).map(|(_, ip)| ip));
+            compare(Kind::Free, &format!("host {name}"), [&own.hosts, hosts].map(addresses));
+        }
+        compare(
+            Kind::Free,
+            "fixed addresses",
+            [&own.spared - spared, spared - &own.spared].map(|it| listed(it.iter())),
+        );
         for key in BTreeSet::from_iter(own.labels.keys().chain(labels.keys())) {
             let kind = if key == label::STACK { Kind::Fixed } else { Kind::Free };
             let values = [&own.labels, labels].map(|it| it.get(key).map_or("none".to_owned(), |it| format!("{it:?}")));
@@ -104,6 +136,12 @@ impl Network {
 }
 
 const AUTOMATIC: &str = "automatic";
+
+fn listed<'a>(addresses: impl Iterator<Item = &'a IpAddr>) -> String {
+    Some(Vec::from_iter(addresses.map(ToString::to_string)).join(" "))
+        .filter(|it| !it.is_empty())
+        .unwrap_or("none".to_owned())
+}
 
 fn mtu_text(mtu: Option<Mtu>) -> String {
     mtu.map_or_else(|| AUTOMATIC.to_owned(), |mtu| mtu.get().to_string())

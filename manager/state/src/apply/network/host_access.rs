@@ -57,7 +57,7 @@ impl State {
     /// Describes a link, route or bridge with which the host already reaches addresses of the network.
     fn other_way(&self, network: &Network, node: &Node) -> Option<String> {
         let links = node.description.underlay.iter().map(|net| (*net, "a link"));
-        let routes = node.description.routes.iter().map(|net| (*net, "a route"));
+        let routes = node.description.routes.iter().filter(|it| !self.is_name_server(it)).map(|net| (*net, "a route"));
         let bridges = self.networks.local_to(node.id).flat_map(Network::subnets).map(|it| (it.net, "a bridge"));
         links.chain(routes).chain(bridges).find_map(|(net, what): (IpNet, &str)| {
             let own = network.subnets().find(|own| overlap(own.net, net))?.net;
@@ -131,7 +131,7 @@ impl State {
         of_task.or_else(|| Some(self.containers.get(&id)?.node)).or_else(|| Some(self.guests.get(&id)?.node))
     }
 
-    fn has_workload_on(&self, network: NetworkId, node: NodeId) -> bool {
+    pub(super) fn has_workload_on(&self, network: NetworkId, node: NodeId) -> bool {
         let tasks = self.tasks_of_node(node).flat_map(|it| &it.endpoints);
         let containers = self.containers_of_node(node).flat_map(|it| &it.endpoints);
         let guests = self.guests_of_node(node).map(|it| &it.assigned.endpoint);

@@ -73,11 +73,15 @@ impl State {
                     || self.other_address(*id, endpoint.network, *ip, now).is_some()
             })
         });
+        report.grown.retain(|(id, net)| self.confirms(node, *id, *net));
         report
     }
 
     pub(in crate::apply) fn report_lan(&mut self, entry: Entry, node: NodeId, report: &LanReport) -> Outcome {
-        let LanReport { released, answered } = self.lan_news(node, report.clone(), entry.at);
+        let LanReport { released, answered, grown } = self.lan_news(node, report.clone(), entry.at);
+        for (id, _) in &grown {
+            self.networks.get_mut(id).map(|network| network.confirmed_by.insert(node));
+        }
         for (id, ip) in &released {
             self.release_given_up(node, *id, *ip);
         }
@@ -93,7 +97,7 @@ impl State {
         {
             self.lans.answered.remove(&oldest);
         }
-        Ok(Reply::Made(released.len() + answered.len()))
+        Ok(Reply::Made(released.len() + answered.len() + grown.len()))
     }
 
     /// The endpoint on a LAN that has this address, if it is of a workload of this node.

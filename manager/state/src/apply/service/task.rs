@@ -269,8 +269,9 @@ impl State {
     /// why.
     fn place(&mut self, entry: Entry, task: &mut Task, node: NodeId, instances: VolumeInstances) {
         // Like a standalone container, a task without a network is on its host's default bridge.
-        let default =
-            self.default_bridge(node).filter(|_| task.networks.is_empty() && !task.spec.container.tuning.host.network);
+        let tuning = &task.spec.container.tuning;
+        let names_none = task.networks.is_empty() && !tuning.host.network && !tuning.has_no_network;
+        let default = self.default_bridge(node).filter(|_| names_none);
         let default = default.map(NetworkAttachment::to);
         let taken = self.task_ports(task, node).and_then(|ports| {
             task.networks.extend(default.clone());

@@ -165,7 +165,12 @@ impl State {
         let earlier = earlier.ok_or("there is no earlier version")?;
         let spec = service.spec.at_version_of(&earlier.spec);
         let version = service.version;
-        self.update_service(entry, id, version, &spec, true).map_err(|refused| stored_wording(&refused))?;
+        // A refusal for a fixed address comes after other changes, and this entry goes on.
+        let unchanged = (self.level >= Level::V0_5).then(|| self.clone());
+        if let Err(refused) = self.update_service(entry, id, version, &spec, true) {
+            unchanged.into_iter().for_each(|state| *self = state);
+            return Err(stored_wording(&refused));
+        }
         let keeps_failures = self.level >= migration::KNOWS_FAILURES;
         let replaced = self.services.get_mut(&id).and_then(|service| service.earlier.first_mut());
         if let Some(replaced) = replaced.filter(|replaced| keeps_failures && replaced.version == version) {

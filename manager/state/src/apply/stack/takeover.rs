@@ -20,7 +20,7 @@ pub(in crate::apply) struct Inheritance {
     pub(in crate::apply) heir: Name,
     /// The service under its earlier name, if that is clear.
     pub(in crate::apply) renamed: Option<Service>,
-    replaces: BTreeSet<ServiceId>,
+    pub replaces: BTreeSet<ServiceId>,
 }
 
 impl State {
@@ -86,7 +86,6 @@ impl State {
     /// Completes a takeover, once the new service has been created.
     pub(in crate::apply) fn inherit(&mut self, id: ServiceId, from: &Inheritance) -> Result<(), Rejection> {
         let mut service = self.services[&id].clone();
-        service.replaces.extend(from.replaces.iter().copied());
         if let Some(old) = &from.renamed {
             service.renamed_from = old.renamed_from.intersection(&from.replaces).copied().chain([old.id]).collect();
             (service.discards_unnamed, service.on_network) = (old.discards_unnamed, old.on_network.clone());

@@ -16,7 +16,7 @@ use crate::{
     migration,
     reply::Rejection,
     rights::{Object, Rights},
-    state::{Claim, Container, Service, Shared, State, labelled_stack},
+    state::{Claim, Container, Network, Service, Shared, State, labelled_stack},
     table::sides,
 };
 
@@ -84,6 +84,17 @@ impl State {
             {
                 let of_team = caller.is_some_and(Rights::is_confined) || Owner::team(new.owner.as_ref()).is_some();
                 self.own_container(new, of_team);
+            }
+        }
+        for row in before.networks.diff(&self.networks.clone()).filter(|_| caller.is_some_and(Rights::is_confined)) {
+            if let [old, Some(new)] = sides(&row)
+                && new.spec.hosts.iter().any(|name| old.is_none_or(|old| !old.spec.hosts.contains(name)))
+            {
+                let stack = self
+                    .stack_with_prefix_of(new.name().as_str())
+                    .and_then(|it| it.parse().ok())
+                    .unwrap_or_else(|| new.name().clone());
+                self.networks.insert(new.id, Network { named_by: Some(Owner { stack, is_team: true }), ..new.clone() });
             }
         }
         for row in before.claims.diff(&self.claims.clone()) {

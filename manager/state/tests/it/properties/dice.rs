@@ -118,7 +118,7 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
         }
         if state.level >= Level(8) && b % 3 == 0 {
             let v4 = Some([10, 20, 0, 1 + (a % 5) as u8].into());
-            spec.networks[0].fixed = FixedAddresses { v4, v6: None, is_required: flag };
+            spec.networks[0].fixed = FixedAddresses { v4, v6: None, is_required: flag, mac: None };
             spec.endpoint_mode = if a % 2 == 0 { spec.endpoint_mode } else { EndpointMode::DnsRr };
         }
         spec.publish = publish(n);
@@ -249,7 +249,13 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             let given_up = state.lans.given_up.keys().map(|(ip, id)| (*id, *ip));
             let given_up = given_up.chain(state.reservations.unconfirmed.iter().map(|((_, ip), end)| (end.task, *ip)));
             let used = state.endpoints().flat_map(|(id, it)| it.addresses().map(move |ip| (id, ip)));
-            let report = shoal_common::lan::LanReport { released: given_up.collect(), answered: used.collect() };
+            let grown = state
+                .networks
+                .values()
+                .filter(|it| it.is_growing())
+                .map(|it| (it.id, it.pools[0].subnet().net))
+                .collect();
+            let report = shoal_common::lan::LanReport { released: given_up.collect(), answered: used.collect(), grown };
             Command::ReportLan { node: node(a), report }
         }
         61 => {
@@ -441,6 +447,17 @@ pub(super) fn command(state: &State, (kind, a, b, n, flag): Dice) -> Command {
             Command::DescribeNode { node: node(a), description }
         }
         54 if b % 2 == 0 => Command::SetHostAccess { network: net(a), is_on: n > 0 },
+        54 if b % 4 == 2 && state.level >= Level::V0_5 => {
+            let wider = state
+                .networks
+                .get(&net(a))
+                .and_then(|it| it.pools[0].subnet().net.supernet()?.to_string().parse().ok());
+            let hosts_add = [("db.example".parse().unwrap(), [192, 0, 2, n as u8].into())].into();
+            Command::UpdateNetwork {
+                network: net(a),
+                change: NetworkChange { subnet: wider, hosts_add, ..NetworkChange::default() },
+            }
+        }
         54 if b % 4 == 1 => {
             let mtu = (n > 0).then(|| MtuChoice::Bytes((1300 + n).try_into().unwrap()));
             let change = NetworkChange { attachable: Some(n % 2 == 0), mtu, ..NetworkChange::default() };
