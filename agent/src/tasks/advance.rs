@@ -24,8 +24,10 @@ use super::{
     step::{Goal, Restart, Step, View, next, of_pod},
     vanished,
 };
-use crate::containers::{self, Containers, is_alive};
-use crate::name_servers;
+use crate::{
+    containers::{self, Containers, is_alive},
+    name_servers,
+};
 use std::net::{IpAddr, Ipv4Addr};
 
 impl Tasks {
@@ -90,7 +92,10 @@ impl Tasks {
         };
         let mut scope = of_stack.map(|assigned| assigned.scope(stack)).unwrap_or_default();
         let is_member = |id| assignment.containers.get(id).is_some_and(|it| it.after.is_some());
-        if scope.servers.is_empty() && sharing.get(&stack).into_iter().flatten().any(is_member) {
+        let may_route =
+            |id| Assigned::find(assignment, id).is_some_and(|it| it.spec().privileges.administers_network());
+        let sidecars = || sharing.get(&stack).into_iter().flatten();
+        if scope.servers.is_empty() && sidecars().any(is_member) && sidecars().copied().chain([stack]).any(may_route) {
             // A task's own servers are asked from its namespace. Some VPN clients answer on loopback.
             scope.servers = name_servers::of(self.host.resolver().resolv_conf());
             scope.servers.extend(scope.servers.is_empty().then_some(IpAddr::V4(Ipv4Addr::LOCALHOST)));

@@ -86,9 +86,9 @@ pub fn of_rollback(before: &State, after: &State) -> Option<String> {
         let now = before.services.named(spec.name.as_str());
         let open =
             now.iter().flat_map(|it| &it.spec.publish).filter(|it| it.host_ip.is_none_or(|ip| ip.is_unspecified()));
-        let open = BTreeSet::from_iter(open.map(|it| (it.protocol, it.published)));
-        let port =
-            spec.publish.iter().find(|it| it.host_ip.is_none() && !open.contains(&(it.protocol, it.published)))?;
+        let key = |it: &Publish| (it.protocol, it.published.ok_or(it.target));
+        let open = BTreeSet::from_iter(open.map(key));
+        let port = spec.publish.iter().find(|it| it.host_ip.is_none() && !open.contains(&key(it)))?;
         (is_routed(spec) && !now.is_some_and(has_failed)).then(|| {
             format!(
                 "the rollback would open port {} of service {} to everybody, beside a route: if you want that, first run \

@@ -35,7 +35,7 @@ fn a_registry_that_fails_costs_no_replica() -> anyhow::Result<()> {
         lab.lab(["start", "w1"])?.success()?;
         let stage = Stage::new(lab, dir.path())?;
         // A VPN that comes while the daemon runs.
-        lab.exec("w1", ["ip", "route", "add", "10.0.0.0/16", "via", &stage.address("m1")?.to_string()])?.success()?;
+        lab.exec("w1", ["ip", "route", "add", "10.171.0.0/16", "via", &stage.address("m1")?.to_string()])?.success()?;
 
         stage.plain_http_needs_a_setting()?;
         stage.updates_pull_before_they_stop(updates)?;
@@ -169,11 +169,11 @@ impl<'a> Stage<'a> {
 
     fn networks_avoid_routes_and_hostnames_resolve(&self) -> anyhow::Result<()> {
         eventually("the managers know the route", SETTLE_TIMEOUT, || {
-            ensure!(self.shoal("node inspect w1 --format {{.Routes}}")?.contains("10.0.0.0/16"));
+            ensure!(self.shoal("node inspect w1 --format {{.Routes}}")?.contains("10.171.0.0/16"));
             Ok(())
         })?;
         self.shoal("network create -d overlay blue")?;
-        ensure!(self.shoal("network inspect blue")?.contains("10.1.0.0/24"));
+        ensure!(self.shoal("network inspect blue")?.contains("10.172.0.0/24"));
         let (create, image) = ("service create --network blue --update-monitor 0s", format!("{}/app:0", self.registry));
         self.shoal(&format!("{create} --name mq --hostname mq{{{{.Task.Slot}}}}-{{{{.Node.ID}}}} {image} serve"))?;
         self.shoal(&format!("{create} --name web --constraint node.role==manager {image} serve"))?;

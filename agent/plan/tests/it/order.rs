@@ -92,9 +92,9 @@ fn answers_from_host(world: &World, to: SocketAddr) -> bool {
     }
 }
 
-fn is_of_host(world: &World, ip: IpAddr) -> bool {
-    let mut links = world.namespaces.get(&Ns::Host).into_iter().flat_map(|it| it.links.values());
-    links.any(|link| link.up && link.addresses.iter().any(|net| net.addr() == ip))
+/// A gateway leads to the host's end of the uplink. The host is no workload: it neither starts nor stops.
+fn is_of_host(ip: IpAddr) -> bool {
+    ["240.0.0.0/5", "fd73:686f:616c::/64"].iter().any(|net| net.parse::<ipnet::IpNet>().unwrap().contains(&ip))
 }
 
 /// Rules that lead to a target that does not answer.
@@ -104,7 +104,7 @@ fn astray(world: &World) -> Vec<String> {
         for (_, ip, port) in leads(namespace) {
             let answers = match ns {
                 Ns::Host => answers_from_host(world, SocketAddr::new(ip, port.unwrap_or(0))),
-                Ns::Sandbox(_) => answers_in_sandbox(world, *ns, ip) || is_of_host(world, ip),
+                Ns::Sandbox(_) => answers_in_sandbox(world, *ns, ip) || is_of_host(ip),
                 // It leads to the resolver's socket, which the model does not have.
                 Ns::Tunnel | Ns::Mesh | Ns::Trial | Ns::Task(_) | Ns::Guest(_) => true,
             };

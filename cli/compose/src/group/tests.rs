@@ -22,7 +22,8 @@ fn folded(vpn: &str, app: &str, others: &str) -> Result<ServiceSpec<String>, Str
 #[test]
 fn the_owner_gives_the_network_and_each_member_keeps_its_own_settings() {
     let vpn = "ports: ['80:80'], dns: [192.0.2.53], restart: always, x-shoal-keep: [/state], mem_limit: 1g, mem_reservation: 1m";
-    let app = "container_name: shop, mem_reservation: 1m, x-shoal-routes: ['a.test:80'], depends_on: [db]";
+    let app =
+        "restart: always, container_name: shop, mem_reservation: 1m, x-shoal-routes: ['a.test:80'], depends_on: [db]";
     let whole = folded(vpn, app, "db: {image: d, network_mode: 'service:app', restart: 'no'}").unwrap();
     assert_eq!((whole.name.as_str(), whole.publish.len(), whole.container.dns.servers.len()), ("shop_app", 1, 1));
     let aliases = Vec::from_iter(whole.networks[0].aliases.iter().map(|it| it.as_str()));
@@ -48,6 +49,8 @@ fn what_one_service_cannot_keep_is_refused() {
         ("deploy: {placement: {constraints: [node.role==manager]}}", "", "", "differ in `placement`"),
         ("", "profiles: [extra]", "", "other profiles"),
         ("", "", waits, "app is a job"),
+        ("", "", "setup: {image: s, network_mode: 'service:vpn'}", "would end when app ends"),
+        ("", "restart: always", "setup: {image: s, network_mode: 'service:vpn', depends_on: [app]}", "when setup ends"),
         ("", "ports: ['80:80']", "", "move that key to vpn"),
         ("", "networks: [default]", "", "move that key to vpn"),
         ("depends_on: [app]", "", "", "vpn cannot wait for app"),

@@ -1,8 +1,8 @@
 //! Deploys each [`Group`] of a file as one service. Until the request is sent, its members count as services of their own.
 
 use shoal_client::Client;
-use shoal_common::{Invalid, label, service::NO_NETWORK};
-use shoal_compose::{Group, Stack, unfold};
+use shoal_common::{Invalid, label, service::NO_NETWORK, writable::Fate};
+use shoal_compose::{Group, Stack, service_name, unfold};
 use shoal_flags::service::Spec;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
@@ -58,8 +58,47 @@ pub(super) fn folded(groups: &[Group], mut request: pb::DeployStackRequest) -> R
     Ok(request)
 }
 
-/// Refuses a request after which a program would run beside its VPN, because an earlier service of it stays or a sidecar goes.
-/// Also one with settings that a manager of release 0.4 would ignore.
+/// A program of this deployed service that the request runs in another one.
+fn moved_member(stack: &Stack, request: &pb::DeployStackRequest, spec: &pb::ServiceSpec) -> Option<String> {
+    let members = spec.sidecars.iter().filter(|it| it.member.is_some()).map(|it| service_name(&stack.name, &it.name));
+    members.chain([spec.name.clone()]).find(|member| moves(stack, request, member, &spec.name).is_some())
+}
+
+/// The member's spec, if the request runs it in another service than `from`.
+fn moves<'r>(
+    stack: &Stack,
+    request: &'r pb::DeployStackRequest,
+    member: &str,
+    from: &str,
+) -> Option<&'r pb::ServiceSpec> {
+    request.services.iter().find(|it| it.name == member && Group::service_of(&stack.groups, member) != from)
+}
+
+/// A volume without a name belongs to a place in a service. In another service, its program would get an empty one, or another's.
+fn refuse_unnamed(stack: &Stack, request: &pb::DeployStackRequest, mount: &pb::TaskMount) -> Result<(), Failure> {
+    let service = mount.slot.split_once('.').map_or(&*mount.slot, |(service, _)| service);
+    let (member, path) = match mount.path.split_once(':').filter(|_| !mount.path.starts_with('/')) {
+        Some((sidecar, path)) => (service_name(&stack.name, sidecar), path),
+        None => (service.to_owned(), &*mount.path),
+    };
+    let has_data = mount.kind == "unnamed" && !mount.source.is_empty() && mount.fate != Fate::ThrownAway.to_string();
+    let lacks_it =
+        |spec: &pb::ServiceSpec| spec.container.iter().flat_map(|it| &it.mounts).all(|it| it.source != mount.source);
+    if has_data && moves(stack, request, &member, service).is_some_and(lacks_it) {
+        let why = format!(
+            "{member} moves from the service {service} to {}, and would lose its data in {path}: mount it there with \
+             `volumes: {{data: {{external: true, name: {}}}}}`; if it may be lost, first deploy the present services with \
+             `x-shoal-disposable: [{path}]`",
+            Group::service_of(&stack.groups, &member),
+            mount.source
+        );
+        return Err(Failure::new(Exit::Conflict, why));
+    }
+    Ok(())
+}
+
+/// Refuses a request after which a program would lack its data, run twice, or run beside its VPN. Also one with
+/// settings that a manager of release 0.4 would ignore.
 pub(super) async fn check(
     client: &Client,
     stack: &Stack,
@@ -77,7 +116,22 @@ pub(super) async fn check(
     if let Some((key, _)) = new_keys.iter().find(|(_, is_used)| *is_used) {
         require_level(client, &format!("`{key}` works only")).await?;
     }
-    for spec in present.iter().flat_map(|it| &it.spec).filter(|it| !request.prune && is_sent(&it.name)) {
+    let specs = || present.iter().flat_map(|it| &it.spec);
+    let own = specs().filter(|it| it.labels.get(label::STACK) == Some(&stack.name));
+    let regrouped = Vec::from_iter(own.filter_map(|spec| Some((spec, moved_member(stack, request, spec)?))));
+    if !regrouped.is_empty() {
+        let services = regrouped.iter().map(|(spec, _)| spec.name.clone()).collect();
+        let mounts = client.control().list_mounts(pb::ListMountsRequest { services }).await?.into_inner().mounts;
+        mounts.iter().try_for_each(|mount| refuse_unnamed(stack, request, mount))?;
+    }
+    if let Some((spec, member)) = regrouped.iter().find(|(spec, _)| !request.prune && !is_sent(&spec.name)) {
+        let why = format!(
+            "{member} runs as a part of {}, which the file lacks: deploy with --prune, which ends that",
+            spec.name
+        );
+        return Err(Failure::new(Exit::Conflict, why));
+    }
+    for spec in specs().filter(|it| !request.prune && is_sent(&it.name)) {
         let why = match (
             spec.sidecars.iter().find(|it| it.member.is_none()),
             Group::service_of(&stack.groups, &spec.name),

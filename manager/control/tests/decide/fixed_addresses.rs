@@ -128,14 +128,25 @@ fn a_failed_change_of_the_address_is_rolled_back() {
 }
 
 #[test]
+fn a_rollback_to_a_version_of_the_last_release_keeps_the_fixed_address() {
+    let (mut lab, blue) = lab(Driver::Overlay);
+    deploy(&mut lab, &service("db", &blue, EndpointMode::Vip, wished(FIXED))).unwrap();
+    deploy(&mut lab, &service("db", &blue, EndpointMode::DnsRr, fixed(FIXED))).unwrap();
+    lab.roll_back(id(&lab, "db"));
+    lab.settle_in_time();
+    assert_eq!(vip(&lab, "db"), FIXED);
+}
+
+#[test]
 fn a_renamed_service_keeps_its_fixed_address() {
     for endpoint_mode in [EndpointMode::Vip, EndpointMode::DnsRr] {
         let (mut lab, blue) = lab(Driver::Overlay);
+        let mac = "02:00:00:00:00:10".parse().ok().filter(|_| endpoint_mode == EndpointMode::DnsRr);
         for name in ["old", "new"] {
             let services = vec![StackService {
                 spec: ServiceSpec { endpoint_mode, ..spec(name, 1) },
                 networks: vec![(StackNetwork::Existing(blue.network), vec![])],
-                fixed: [(0, fixed(FIXED))].into(),
+                fixed: [(0, FixedAddresses { mac, ..fixed(FIXED) })].into(),
                 after: vec![],
             }];
             let spec = Box::new(StackSpec { services, ..StackSpec::default() });

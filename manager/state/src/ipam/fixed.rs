@@ -27,6 +27,11 @@ fn taken(ip: IpAddr, holder: String) -> Rejection {
     Rejection::AddressTaken { address: ip.to_string(), holder }
 }
 
+/// Whether the task is of this service, or of a removed one whose place it has taken.
+fn is_own(task: &Task, service: &Service) -> bool {
+    task.service_name == service.spec.name || service.replaces.contains(&task.service)
+}
+
 /// Whether the fixed addresses of an attachment, or their meaning, differ from those of the spec before.
 fn is_changed(attachment: &NetworkAttachment, spec: &ServiceSpec, before: Option<&ServiceSpec>) -> bool {
     let meaning = |it: &ServiceSpec| (it.endpoint_mode, it.has_one_task());
@@ -63,12 +68,10 @@ impl State {
         all.find(|(_, it)| it.addresses().any(|ip| fixed.contains(ip))).map(|(key, it)| (key, *it))
     }
 
-    /// The task that has this address, if it is of this service or of a removed one whose place it has taken.
     fn task_with_address(&self, service: &Service, network: NetworkId, ip: IpAddr) -> Option<&Task> {
         let has_it =
             |task: &&Task| task.endpoints.iter().any(|it| it.network == network && it.addresses().any(|own| own == ip));
-        let is_own = |task: &&Task| task.service_name == service.spec.name || service.replaces.contains(&task.service);
-        self.tasks_of_network(network).filter(is_own).find(has_it)
+        self.tasks_of_network(network).filter(|task| is_own(task, service)).find(has_it)
     }
 
     /// Refuses automatic addresses for a task whose service requires its fixed ones. The caller has found that they do not pass to it.
@@ -169,7 +172,14 @@ impl State {
 
     /// The attachments whose required addresses a change from `before` has to provide.
     fn newly_fixed(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> impl Iterator<Item = NetworkAttachment> {
-        spec.networks.iter().filter(move |it| !it.fixed.is_unset() && is_changed(it, spec, before)).cloned()
+        let changed = spec.networks.iter().filter(move |it| !it.fixed.is_unset() && is_changed(it, spec, before));
+        changed.cloned().map(move |mut it| {
+            // A rollback to a version of release 0.4 keeps the addresses that the service has.
+            let required = FixedAddresses { is_required: true, ..it.fixed };
+            let mut earlier = before.into_iter().flat_map(|it| &it.networks);
+            it.fixed.is_required |= earlier.any(|had| (had.network, had.fixed) == (it.network, required));
+            it
+        })
     }
 
     /// Whether a live task of the service lacks an address that this change gives to its task, or has one that becomes its VIP.
@@ -212,8 +222,7 @@ impl State {
 
     /// Whether the service has no VIP on this network yet, because a task of its own still has that address.
     pub(crate) fn awaits_vip(&self, service: &Service, network: NetworkId) -> bool {
-        let fixed =
-            service.attachment(network).map(|it| it.fixed).filter(|it| it.is_required && self.level >= Level::V0_5);
+        let fixed = service.attachment(network).map(|it| it.fixed).filter(|_| self.level >= Level::V0_5);
         let is_held = |ip| self.task_with_address(service, network, ip).is_some();
         !service.vips.contains_key(&network) && fixed.is_some_and(|it| it.addresses().any(is_held))
     }
@@ -250,7 +259,7 @@ impl State {
             if let Some(other) = self.services_of_network(network).find(has_it) {
                 return Err(Rejection::AddressTaken { address: mac.to_string(), holder: holder(&other.spec.name) });
             }
-            let own = self.tasks_of_network(network).filter(|it| it.service_name == service.spec.name);
+            let own = self.tasks_of_network(network).filter(|task| is_own(task, service));
             if own.flat_map(|it| &it.endpoints).all(|it| it.mac != mac) {
                 self.refuse_mac_on(network, mac)?;
             }

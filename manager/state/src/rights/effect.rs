@@ -252,15 +252,15 @@ impl Effect<'_> {
         let had: Vec<&ServiceSpec> = old.into_iter().flat_map(Service::all_specs).collect();
         let is_new = |name: &(NetworkId, &str)| had.iter().all(|had| !names_of_service(had).any(|had| had == *name));
         names_of_service(spec).filter(is_new).try_for_each(|(network, name)| self.is.may_name(network, name))?;
-        self.outgoing_rules(spec, &had)?;
+        self.outgoing_rules(spec, old.map(|it| &it.spec))?;
         let is_judged =
             |route: &&Route| self.was.keeps_owners() || old.is_none_or(|old| !old.spec.routes.contains(route));
         spec.routes.iter().filter(is_judged).try_for_each(|route| self.was.may_route(&route.host))?;
         spec.images().try_for_each(|image| self.was.may_pull(image))
     }
 
-    /// The owner of an enforced network decides where its services may connect. A rollback returns to rules that were granted.
-    fn outgoing_rules(self, spec: &ServiceSpec, had: &[&ServiceSpec]) -> Checked {
+    /// The owner of an enforced network decides where its services may connect.
+    fn outgoing_rules(self, spec: &ServiceSpec, had: Option<&ServiceSpec>) -> Checked {
         let state = self.is.state;
         let carriers = |spec: &ServiceSpec| {
             let networks = Vec::from_iter(spec.networks.iter().filter_map(|it| state.networks.get(&it.network)));
@@ -273,7 +273,7 @@ impl Effect<'_> {
         let is_enforced = |id: &NetworkId| state.level >= Level::V0_5 && state.policy_of(*id) == PolicyMode::Enforce;
         for network in carriers(spec).into_iter().filter(is_enforced).filter_map(|id| state.networks.get(&id)) {
             let is_granted =
-                |rule| had.iter().any(|it| it.allowed.to.contains(rule) && carriers(it).contains(&network.id));
+                |rule| had.is_some_and(|it| it.allowed.to.contains(rule) && carriers(it).contains(&network.id));
             if let Some(rule) = spec.allowed.to.iter().find(|rule| !is_granted(rule)) {
                 let what =
                     format!("allow-to {rule} of service {}, on the enforced network {}", spec.name, network.name());

@@ -3,7 +3,7 @@
 use shoal_common::{
     Name, ServiceId,
     data::SlotName,
-    service::{Mode, Mount, Publish, ServiceSpec},
+    service::{Mode, Mount, NetworkAttachment, Publish, ServiceSpec},
     task::Slot,
 };
 use std::collections::BTreeSet;
@@ -144,7 +144,8 @@ impl State {
 fn fixes_same_address(a: &ServiceSpec, b: &ServiceSpec) -> bool {
     a.networks.iter().any(|own| {
         let mut others = b.networks.iter().filter(|other| other.network == own.network);
-        others.any(|other| own.fixed.addresses().any(|ip| other.fixed.contains(ip)))
+        let has_same_mac = |other: &NetworkAttachment| own.fixed.mac.is_some() && own.fixed.mac == other.fixed.mac;
+        others.any(|other| own.fixed.addresses().any(|ip| other.fixed.contains(ip)) || has_same_mac(other))
     })
 }
 

@@ -20,6 +20,13 @@ fn confirm(w: &mut World, node: u64, network: NetworkId, net: &str) -> Outcome {
     w.apply(Command::ReportLan { node: NodeId(node), report })
 }
 
+fn with_default_pool() -> World {
+    let mut w = World::three_nodes();
+    let change = PoolsChange { replace: vec!["10.0.0.0/8".parse().unwrap()], remove: vec![], add: vec![] };
+    w.apply(Command::ChangePools { change }).unwrap();
+    w
+}
+
 /// A full /29, with tasks on two hosts.
 fn full(level: Level) -> (World, NetworkId) {
     let mut w = World::at(level);
@@ -57,20 +64,18 @@ fn growth_is_refused_where_it_would_do_harm() {
     beside.network(network("bank_net", &["10.5.0.128/25"]));
     assert!(refusal(beside, id, "10.5.0.0/24").contains("overlaps 10.5.0.128/25 of network bank_net"));
 
-    let mut w = World::three_nodes();
+    let mut w = with_default_pool();
     let id = w.network(shoal_common::network::NetworkSpec { attachable: true, ..network("shop_net", &[]) });
     let ana = w.user("ana", &["deploy:shop"]);
-    assert_eq!(lacking(w.clone().by(ana, None, grow(id, "10.0.0.0/23"))).as_deref(), Some("host:shop"));
+    assert_eq!(lacking(w.clone().by(ana, None, grow(id, "10.128.0.0/9"))).as_deref(), Some("host:shop"));
     let spec = Box::new(guest("c1", "eth0", "boot", Attachment::to(id)));
     w.apply(Command::TakeGuest { node: NodeId(3), spec }).unwrap();
-    assert!(refusal(w, id, "10.0.0.0/23").contains("keep their prefix"));
+    assert!(refusal(w, id, "10.171.0.0/20").contains("keep their prefix"));
 }
 
 #[test]
 fn automatic_subnets_begin_high_with_room_and_avoid_name_servers() {
-    let mut w = World::three_nodes();
-    let change = PoolsChange { replace: vec!["10.0.0.0/8".parse().unwrap()], remove: vec![], add: vec![] };
-    w.apply(Command::ChangePools { change }).unwrap();
+    let mut w = with_default_pool();
     let next = |w: &mut World, name| {
         let id = w.network(network(name, &[]));
         w.state.networks[&id].pools[0].subnet().net.to_string()

@@ -93,6 +93,8 @@ fn only_the_owner_of_an_enforced_network_adds_an_outgoing_rule() {
     w.apply(with(&[shared], &[one], 1)).unwrap();
     w.by(ana, None, with(&[shared], &[one], 2)).unwrap();
     assert_eq!(lacking(w.by(ana, None, with(&[shared], &[one, all], 2))).as_deref(), Some("deploy:platform"));
+    w.apply(with(&[shared], &[], 2)).unwrap();
+    assert_eq!(lacking(w.by(ana, None, with(&[shared], &[one], 2))).as_deref(), Some("deploy:platform"));
 }
 
 #[test]

@@ -29,6 +29,28 @@ fn takes_the_vpn(lab: &Lab, after: &str) -> anyhow::Result<()> {
     })
 }
 
+/// Which member gives the service its name may change with the members.
+fn members_change(lab: &Lab) -> anyhow::Result<()> {
+    let file = lab.dir("m1")?.join("members.yaml");
+    let up = |keys: &[&str], flag: &str| {
+        let common = "image: '127.0.0.1:1/tools:1', pull_policy: never, restart: always, stop_grace_period: 0s, \
+                      deploy: {update_config: {monitor: 0s}}, command: [sh, -c, 'touch /d/mark; exec sleep 999']";
+        let volumes = |key: &str| if key == "keeper" { "[/d]" } else { "[]" };
+        let member =
+            |key: &&str| format!("  {key}: {{{common}, network_mode: 'service:net', volumes: {}}}\n", volumes(key));
+        fs::write(&file, format!("services:\n  net: {{{common}}}\n{}", String::from_iter(keys.iter().map(member))))?;
+        lab.exec("m1", ["sh", "-c", &format!("shoal up -p members -f {} {flag}", file.display())])
+    };
+    up(&["first", "second"], "")?.success()?;
+    ensure!(up(&["second"], "")?.failure(4)?.contains("deploy with --prune"));
+    up(&["keeper"], "--prune")?.success()?;
+    eventually("the volume has its name", SETTLE_TIMEOUT, || {
+        sh(lab, "m1", "shoal stack data members | grep members_keeper.1-d-")
+    })?;
+    ensure!(up(&["first", "keeper"], "--prune")?.failure(4)?.contains("would lose its data in /d"));
+    Ok(())
+}
+
 #[test]
 fn containers_see_what_they_see_under_compose_and_nothing_leaves_beside_a_vpn() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
@@ -74,6 +96,8 @@ fn containers_see_what_they_see_under_compose_and_nothing_leaves_beside_a_vpn() 
         ensure!(refused.contains("would remove the sidecar extra"), "{refused}");
         compose(&format!("{deploy} --prune"))?;
         takes_the_vpn(lab, "stack deploy")?;
+
+        members_change(lab)?;
 
         for host in ["m1", "w1"] {
             // The host's own request shows that tcpdump has seen everything before it.

@@ -54,7 +54,7 @@ fn faults_of_containers_have_their_own_codes() -> anyhow::Result<()> {
         says(&traces(lab, "web postgers", "UnknownName name m1")?, "did you mean postgres?")?;
         traces(lab, "shy 127.0.0.1:80", "")?;
         traces(lab, "shy 127.0.0.1:81", "NothingListens listener w1")?;
-        traces(lab, "web 10.0.0.99:80", "NoBackend backend")?;
+        traces(lab, "web 10.171.0.99:80", "NoBackend backend")?;
         traces(lab, "node:w1 node:m1:8083", "Paused listener m1")?;
         traces(lab, "web nowhere", "NoBackend backend")?;
         traces(lab, "node:w1 node:m1:8082", "PortTaken port m1")?;

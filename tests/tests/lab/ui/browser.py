@@ -315,9 +315,9 @@ def a_network_shows_what_the_kernels_have(lab, page):
     fdb = [it for it in json.loads(in_sandbox("m3", f"bridge -j fdb show dev {link['ifname']}")) if "dst" in it]
     neighbours = json.loads(in_sandbox("m3", f"ip -j neigh show dev {link['ifname']} nud permanent"))
     page.press("nav a[href='#/networks']")
-    row = ["front", "overlay · encrypted", str(link["linkinfo"]["info_data"]["id"]), "10.0.0.0/24", "8 of 253"]
+    row = ["front", "overlay · encrypted", str(link["linkinfo"]["info_data"]["id"]), "10.171.0.0/24", "8 of 253"]
     wait_for("the network", lambda: row in page.rows(".bounded"))
-    assert ["10.0.0.0/8", "1", "10.0.0.0/24"] in page.rows(".list")
+    assert ["10.0.0.0/8", "1", "10.171.0.0/24"] in page.rows(".list")
     page.press("a[href='#/network?name=front']")
     rows = wait_for("its addresses", lambda: page.rows(".holders"))
     assert sorted(row[2] for row in rows if row[1] == "VIP") == ["api", "web"]
