@@ -139,14 +139,6 @@ impl Group {
                 after: [vec![owner.to_owned()], after(key)].concat(),
             });
         }
-        if let [_, _, .., last] = &members[..]
-            && !goes_on(&last.key.as_str()).0
-        {
-            let problem = format!("the services on the network of {owner} would end when {} ends", last.key);
-            let advice =
-                "give `restart: unless-stopped` to one that goes on, and let no service without it depend on that one";
-            report.error(&services[&last.key].at, problem, advice);
-        }
         Self { members, at }
     }
 

@@ -180,6 +180,7 @@ networks:
       options: {a: b}
     labels: {a: b}
     x-shoal-policy: enforce
+    x-shoal-hosts: ["db=192.0.2.10"]
   outside: {external: true, name: shared}
 volumes:
   data:

@@ -58,9 +58,10 @@ pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
         }
         let has_snapshots = state.snapshot_data(&claim.of).any(|(.., other)| other.id == claim.id);
         let behind = if claim.is_unnamed() { MountKind::Unnamed } else { MountKind::Volume };
-        rows.entry((claim.of.slot, TaskPath::new(None, path))).or_insert_with(|| pb::TaskMount {
+        let at = TaskPath::of_source(&claim.source).unwrap_or_else(|| TaskPath::new(None, path));
+        rows.entry((claim.of.slot, at.clone())).or_insert_with(|| pb::TaskMount {
             slot: claim.of.to_string(),
-            path: path.to_owned(),
+            path: at.to_string(),
             host: data.host.clone(),
             kind: data.storage.volume().map_or(MountKind::Directory, |_| behind).as_str().to_owned(),
             source: data.storage.to_string(),

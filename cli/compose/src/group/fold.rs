@@ -46,6 +46,20 @@ impl Group {
                 format!("the other services on the network of {} are its sidecars", self.owner().key),
             ));
         }
+        let serves_on =
+            specs.first().is_some_and(|it| it.restart.condition == RestartCondition::Any && !it.publish.is_empty());
+        let ends_others = match main.restart.condition {
+            RestartCondition::Any => false,
+            RestartCondition::OnFailure => specs.len() > 1,
+            RestartCondition::None => specs.len() > 1 || serves_on,
+        };
+        if ends_others {
+            let problem =
+                format!("the services on the network of {} would end when {} ends", self.owner().key, self.main().key);
+            let advice =
+                "give `restart: unless-stopped` to one that goes on, and let no service without it depend on that one";
+            return Err(error(&self.at, problem, advice));
+        }
         let mut whole = Spec { update, rollback, snapshots, ..main };
         take_network(&mut whole, &mut specs[0]);
         for (member, spec) in self.members.iter().zip(specs) {

@@ -51,6 +51,7 @@ fn what_one_service_cannot_keep_is_refused() {
         ("", "", waits, "app is a job"),
         ("", "", "setup: {image: s, network_mode: 'service:vpn'}", "would end when app ends"),
         ("", "restart: always", "setup: {image: s, network_mode: 'service:vpn', depends_on: [app]}", "when setup ends"),
+        ("restart: always, ports: ['80:80']", "restart: 'no'", "", "would end when app ends"),
         ("", "ports: ['80:80']", "", "move that key to vpn"),
         ("", "networks: [default]", "", "move that key to vpn"),
         ("depends_on: [app]", "", "", "vpn cannot wait for app"),

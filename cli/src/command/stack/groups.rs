@@ -1,7 +1,12 @@
 //! Deploys each [`Group`] of a file as one service. Until the request is sent, its members count as services of their own.
 
 use shoal_client::Client;
-use shoal_common::{Invalid, label, service::NO_NETWORK, writable::Fate};
+use shoal_common::{
+    Invalid, label,
+    service::NO_NETWORK,
+    unnamed::TaskPath,
+    writable::{Fate, MountKind},
+};
 use shoal_compose::{Group, Stack, service_name, unfold};
 use shoal_flags::service::Spec;
 use shoal_proto::pb;
@@ -58,43 +63,52 @@ pub(super) fn folded(groups: &[Group], mut request: pb::DeployStackRequest) -> R
     Ok(request)
 }
 
-/// A program of this deployed service that the request runs in another one.
-fn moved_member(stack: &Stack, request: &pb::DeployStackRequest, spec: &pb::ServiceSpec) -> Option<String> {
-    let members = spec.sidecars.iter().filter(|it| it.member.is_some()).map(|it| service_name(&stack.name, &it.name));
-    members.chain([spec.name.clone()]).find(|member| moves(stack, request, member, &spec.name).is_some())
+fn sidecar_members(stack: &Stack, spec: &pb::ServiceSpec) -> impl Iterator<Item = String> {
+    spec.sidecars.iter().filter(|it| it.member.is_some()).map(|it| service_name(&stack.name, &it.name))
 }
 
-/// The member's spec, if the request runs it in another service than `from`.
-fn moves<'r>(
-    stack: &Stack,
-    request: &'r pb::DeployStackRequest,
-    member: &str,
-    from: &str,
-) -> Option<&'r pb::ServiceSpec> {
-    request.services.iter().find(|it| it.name == member && Group::service_of(&stack.groups, member) != from)
+/// A program of this deployed service that the request runs in another one.
+fn moved_member(stack: &Stack, request: &pb::DeployStackRequest, spec: &pb::ServiceSpec) -> Option<String> {
+    sidecar_members(stack, spec).chain([spec.name.clone()]).find(|member| moves(stack, request, member, &spec.name))
+}
+
+/// Whether the request runs this member in another service than `from`.
+fn moves(stack: &Stack, request: &pb::DeployStackRequest, member: &str, from: &str) -> bool {
+    request.services.iter().any(|it| it.name == member) && Group::service_of(&stack.groups, member) != from
+}
+
+fn has_unnamed_data(mount: &pb::TaskMount) -> bool {
+    mount.kind == MountKind::Unnamed.as_str() && !mount.source.is_empty() && mount.fate != Fate::ThrownAway.to_string()
 }
 
 /// A volume without a name belongs to a place in a service. In another service, its program would get an empty one, or another's.
-fn refuse_unnamed(stack: &Stack, request: &pb::DeployStackRequest, mount: &pb::TaskMount) -> Result<(), Failure> {
-    let service = mount.slot.split_once('.').map_or(&*mount.slot, |(service, _)| service);
-    let (member, path) = match mount.path.split_once(':').filter(|_| !mount.path.starts_with('/')) {
-        Some((sidecar, path)) => (service_name(&stack.name, sidecar), path),
-        None => (service.to_owned(), &*mount.path),
+fn refuse_unnamed(
+    stack: &Stack,
+    request: &pb::DeployStackRequest,
+    old: &pb::ServiceSpec,
+    mount: &pb::TaskMount,
+) -> Result<(), Failure> {
+    let at: TaskPath = mount.path.parse()?;
+    let (service, path) = (&old.name, at.path());
+    let member = at.sidecar.as_ref().map_or_else(|| service.clone(), |it| service_name(&stack.name, it.as_str()));
+    let is_sent = |name: &str| request.services.iter().any(|it| it.name == name);
+    let heir = sidecar_members(stack, old).find(|it| is_sent(it) && Group::service_of(&stack.groups, it) == it);
+    let harm = if moves(stack, request, &member, service) {
+        format!(
+            "{member} moves from the service {service} to {}, and could lose its data",
+            Group::service_of(&stack.groups, &member)
+        )
+    } else if let Some(heir) = heir.filter(|_| at.sidecar.is_none() && !is_sent(service)) {
+        format!("{heir} takes the place of {service}, and could get its data")
+    } else {
+        return Ok(());
     };
-    let has_data = mount.kind == "unnamed" && !mount.source.is_empty() && mount.fate != Fate::ThrownAway.to_string();
-    let lacks_it =
-        |spec: &pb::ServiceSpec| spec.container.iter().flat_map(|it| &it.mounts).all(|it| it.source != mount.source);
-    if has_data && moves(stack, request, &member, service).is_some_and(lacks_it) {
-        let why = format!(
-            "{member} moves from the service {service} to {}, and would lose its data in {path}: mount it there with \
-             `volumes: {{data: {{external: true, name: {}}}}}`; if it may be lost, first deploy the present services with \
-             `x-shoal-disposable: [{path}]`",
-            Group::service_of(&stack.groups, &member),
-            mount.source
-        );
-        return Err(Failure::new(Exit::Conflict, why));
-    }
-    Ok(())
+    let why = format!(
+        "{harm} in {path}: first deploy the present services with a named volume there, \
+         `volumes: {{data: {{external: true, name: {}}}}}`, or if the data may be lost, with `x-shoal-disposable: [{path}]`",
+        mount.source
+    );
+    Err(Failure::new(Exit::Conflict, why))
 }
 
 /// Refuses a request after which a program would lack its data, run twice, or run beside its VPN. Also one with
@@ -122,7 +136,11 @@ pub(super) async fn check(
     if !regrouped.is_empty() {
         let services = regrouped.iter().map(|(spec, _)| spec.name.clone()).collect();
         let mounts = client.control().list_mounts(pb::ListMountsRequest { services }).await?.into_inner().mounts;
-        mounts.iter().try_for_each(|mount| refuse_unnamed(stack, request, mount))?;
+        for (spec, _) in &regrouped {
+            let own =
+                mounts.iter().filter(|it| it.slot.split_once('.').is_some_and(|(service, _)| service == spec.name));
+            own.filter(|it| has_unnamed_data(it)).try_for_each(|mount| refuse_unnamed(stack, request, spec, mount))?;
+        }
     }
     if let Some((spec, member)) = regrouped.iter().find(|(spec, _)| !request.prune && !is_sent(&spec.name)) {
         let why = format!(

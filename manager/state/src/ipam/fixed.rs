@@ -173,11 +173,12 @@ impl State {
     /// The attachments whose required addresses a change from `before` has to provide.
     fn newly_fixed(spec: &ServiceSpec, before: Option<&ServiceSpec>) -> impl Iterator<Item = NetworkAttachment> {
         let changed = spec.networks.iter().filter(move |it| !it.fixed.is_unset() && is_changed(it, spec, before));
+        let can_hold = spec.has_one_task() || spec.endpoint_mode == EndpointMode::Vip;
         changed.cloned().map(move |mut it| {
             // A rollback to a version of release 0.4 keeps the addresses that the service has.
             let required = FixedAddresses { is_required: true, ..it.fixed };
             let mut earlier = before.into_iter().flat_map(|it| &it.networks);
-            it.fixed.is_required |= earlier.any(|had| (had.network, had.fixed) == (it.network, required));
+            it.fixed.is_required |= can_hold && earlier.any(|had| (had.network, had.fixed) == (it.network, required));
             it
         })
     }

@@ -47,7 +47,10 @@ fn members_change(lab: &Lab) -> anyhow::Result<()> {
     eventually("the volume has its name", SETTLE_TIMEOUT, || {
         sh(lab, "m1", "shoal stack data members | grep members_keeper.1-d-")
     })?;
-    ensure!(up(&["first", "keeper"], "--prune")?.failure(4)?.contains("would lose its data in /d"));
+    ensure!(up(&["first", "keeper"], "--prune")?.failure(4)?.contains("could lose its data in /d"));
+    up(&["keeper", "second"], "")?.success()?;
+    sh(lab, "m1", &format!("shoal compose -p members -f {} stop", file.display()))?;
+    ensure!(up(&["second"], "--prune")?.failure(4)?.contains("could get its data in /d"));
     Ok(())
 }
 

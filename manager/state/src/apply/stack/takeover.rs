@@ -61,7 +61,11 @@ impl State {
 
     /// Each slot gets the claims of the slot with its number. Those on what only the old service mounts stay with its name.
     fn hand_claims_over(&mut self, old: &ServiceSpec, new: &ServiceSpec) {
-        let passes = |claim: &&Claim| claim.is_unnamed() || is_mounted_by(claim, new);
+        // In a group, the task's own container may now be another program.
+        let is_regrouped = old.sidecars.iter().chain(&new.sidecars).any(|it| it.member.is_some());
+        let passes = |claim: &&Claim| {
+            (claim.is_unnamed() && (!is_regrouped || claim.counts_for(old))) || is_mounted_by(claim, new)
+        };
         for mut claim in Vec::from_iter(self.claims_of_service(&old.name).filter(passes).cloned()) {
             claim.of.service = new.name.clone();
             // An earlier service of the new name may have left a claim. Its volume stays on its host.
