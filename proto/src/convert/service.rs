@@ -90,7 +90,7 @@ impl TryFrom<pb::ServiceSpec> for ServiceSpec<String> {
             let aliases = each(&format!("networks[{n}].aliases"), aliases, |field, alias| parsed(field, &alias))?;
             let v4 = read_unless_empty(&format!("networks[{n}].ip"), &ip, AN_IPV4_ADDRESS)?;
             let v6 = read_unless_empty(&format!("networks[{n}].ip6"), &ip6, AN_IPV6_ADDRESS)?;
-            let mac = (!mac.is_empty()).then(|| parsed(&format!("networks[{n}].mac"), &mac)).transpose()?;
+            let mac = (!mac.is_empty()).then(|| parsed(format!("networks[{n}].mac"), &mac)).transpose()?;
             let mut fixed = FixedAddresses::new(v4, v6, mac);
             fixed.is_required &= requires_ip;
             spec.join(NetworkAttachment { network, aliases, fixed });
