@@ -6,7 +6,7 @@ mod fold;
 #[cfg(test)]
 mod tests;
 
-use shoal_common::service::RestartCondition;
+use shoal_common::service::{RestartCondition, as_label};
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
@@ -200,7 +200,7 @@ impl Group {
 impl Member {
     /// Its name among the sidecars of a task.
     pub fn sidecar(&self) -> String {
-        crate::label::as_label(&self.key)
+        as_label(&self.key)
     }
 }
 

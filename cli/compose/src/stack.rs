@@ -1,5 +1,6 @@
 //! The names that a project's objects have in the cluster. They are those of `docker stack deploy`.
 
+use shoal_common::service::{as_label, service_name};
 use shoal_common::{Name, file::FileKind, route::Route};
 use std::{
     cmp::Reverse,
@@ -9,7 +10,6 @@ use std::{
 use crate::{
     Diagnostic, Group, Position, Severity, Spanned, conflicts,
     diagnostic::Report,
-    label::{as_label, service_name},
     model::{MountSource, Object, Project},
 };
 

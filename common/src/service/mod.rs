@@ -6,6 +6,7 @@ mod container;
 pub mod generic;
 mod job;
 pub mod log;
+mod member;
 mod mount;
 mod names;
 mod order;
@@ -31,6 +32,7 @@ pub use container::{ContainerSpec, Dns, HostAddress, Privileges, Terminal};
 use generic::Need;
 pub use job::Job;
 pub use log::LogPolicy;
+pub use member::{as_label, service_name};
 pub use mount::{
     Backing, BindOptions, HostVolumes, Mount, MountSource, Propagation, TmpfsOptions, VolumeName, VolumeOptions,
 };

@@ -5,7 +5,7 @@ use shoal_common::{
     data::{SlotName, VolumeInstanceId},
     finding::Code,
     node::Liveness,
-    service::{MountSource, ServiceSpec, UpdateOrder},
+    service::{Mount, MountSource, ServiceSpec, UpdateOrder},
     task::Slot,
     unnamed::TaskPath,
     writable::{Fate, MountKind, WritableMount},
@@ -52,13 +52,18 @@ pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
     for claim in state.claims_of_service(&service.spec.name).filter(|claim| claim.counts_for(&service.spec)) {
         let Some((data, path)) = claim.data.as_ref().zip(state.claim_target(claim)) else { continue };
         let is_shown = |row: &pb::TaskMount| row.slot == claim.of.to_string() && row.source == data.storage.as_str();
-        let is_read = |mount: &shoal_common::service::Mount| mount.read_only && mount.target == path;
-        if rows.values().any(is_shown) || service.spec.mounts().any(is_read) {
+        let is_read = |mount: &Mount| mount.read_only && mount.claimed_source() == Some(&claim.source);
+        let is_written = |mount: &Mount| !mount.read_only && mount.claimed_source() == Some(&claim.source);
+        let only_reads = service.spec.mounts().any(is_read) && !service.spec.mounts().any(is_written);
+        if rows.values().any(is_shown) || only_reads {
             continue;
         }
         let has_snapshots = state.snapshot_data(&claim.of).any(|(.., other)| other.id == claim.id);
         let behind = if claim.is_unnamed() { MountKind::Unnamed } else { MountKind::Volume };
-        let at = TaskPath::of_source(&claim.source).unwrap_or_else(|| TaskPath::new(None, path));
+        let sidecar = service.spec.sidecars.iter().find(|it| it.container.mounts.iter().any(is_written));
+        let sidecar =
+            sidecar.filter(|_| !service.spec.container.mounts.iter().any(is_written)).map(|it| it.name.clone());
+        let at = TaskPath::of_source(&claim.source).unwrap_or_else(|| TaskPath::new(sidecar, path));
         rows.entry((claim.of.slot, at.clone())).or_insert_with(|| pb::TaskMount {
             slot: claim.of.to_string(),
             path: at.to_string(),

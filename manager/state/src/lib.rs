@@ -43,7 +43,7 @@ pub use ipam::lan::{Holder, Lan};
 pub use raise::first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
-pub use state::takeover::written_by_both;
+pub use state::takeover::{path_after_rename, written_by_both};
 pub use state::{
     Attempt, Attempts, Claim, Cluster, Container, Data, DataPath, Database, Domain, Event, File, FileVersion, Floating,
     Former, Guest, Happened, Key, KnownCopy, Machines, Network, Node, Order, Policy, Preparation, Recognition, Record,

@@ -3,7 +3,7 @@
 use shoal_common::{
     Invalid,
     container::RestartMode,
-    service::{Member, RestartCondition, ServiceSpec, Sidecar, UpdateOrder, UpdatePolicy},
+    service::{Member, RestartCondition, ServiceSpec, Sidecar, UpdateOrder, UpdatePolicy, as_label, service_name},
     setting,
 };
 use std::mem::take;
@@ -12,7 +12,6 @@ use super::Group;
 use crate::{
     Diagnostic,
     diagnostic::{error, refusal},
-    label::{as_label, service_name},
 };
 
 type Spec = ServiceSpec<String>;
@@ -56,8 +55,10 @@ impl Group {
         if ends_others {
             let problem =
                 format!("the services on the network of {} would end when {} ends", self.owner().key, self.main().key);
-            let advice =
-                "give `restart: unless-stopped` to one that goes on, and let no service without it depend on that one";
+            let advice = format!(
+                "give {} `restart: unless-stopped`; if it shall end, let a service with that setting depend on it",
+                self.main().key
+            );
             return Err(error(&self.at, problem, advice));
         }
         let mut whole = Spec { update, rollback, snapshots, ..main };

@@ -91,7 +91,7 @@ fn in_directory(directory: &Path) -> Option<Vec<PathBuf>> {
 /// The name of the service that has this key in the project of the current directory.
 pub(in crate::command) fn service_here(key: &str) -> Option<String> {
     let (_, stack) = project(&Project::default()).ok()?.named().ok()?;
-    Some(shoal_compose::service_name(&stack.name, key))
+    Some(shoal_common::service::service_name(&stack.name, key))
 }
 
 /// `db` and `1` of `db.1`. `None` unless the name ends in a slot.

@@ -3,11 +3,9 @@
 use shoal_client::Client;
 use shoal_common::{
     Invalid, label,
-    service::NO_NETWORK,
-    unnamed::TaskPath,
-    writable::{Fate, MountKind},
+    service::{NO_NETWORK, service_name},
 };
-use shoal_compose::{Group, Stack, service_name, unfold};
+use shoal_compose::{Group, Stack, unfold};
 use shoal_flags::service::Spec;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
@@ -63,55 +61,15 @@ pub(super) fn folded(groups: &[Group], mut request: pb::DeployStackRequest) -> R
     Ok(request)
 }
 
-fn sidecar_members(stack: &Stack, spec: &pb::ServiceSpec) -> impl Iterator<Item = String> {
-    spec.sidecars.iter().filter(|it| it.member.is_some()).map(|it| service_name(&stack.name, &it.name))
-}
-
 /// A program of this deployed service that the request runs in another one.
 fn moved_member(stack: &Stack, request: &pb::DeployStackRequest, spec: &pb::ServiceSpec) -> Option<String> {
-    sidecar_members(stack, spec).chain([spec.name.clone()]).find(|member| moves(stack, request, member, &spec.name))
+    let sidecars = spec.sidecars.iter().filter(|it| it.member.is_some()).map(|it| service_name(&stack.name, &it.name));
+    sidecars.chain([spec.name.clone()]).find(|member| {
+        request.services.iter().any(|it| it.name == *member) && Group::service_of(&stack.groups, member) != spec.name
+    })
 }
 
-/// Whether the request runs this member in another service than `from`.
-fn moves(stack: &Stack, request: &pb::DeployStackRequest, member: &str, from: &str) -> bool {
-    request.services.iter().any(|it| it.name == member) && Group::service_of(&stack.groups, member) != from
-}
-
-fn has_unnamed_data(mount: &pb::TaskMount) -> bool {
-    mount.kind == MountKind::Unnamed.as_str() && !mount.source.is_empty() && mount.fate != Fate::ThrownAway.to_string()
-}
-
-/// A volume without a name belongs to a place in a service. In another service, its program would get an empty one, or another's.
-fn refuse_unnamed(
-    stack: &Stack,
-    request: &pb::DeployStackRequest,
-    old: &pb::ServiceSpec,
-    mount: &pb::TaskMount,
-) -> Result<(), Failure> {
-    let at: TaskPath = mount.path.parse()?;
-    let (service, path) = (&old.name, at.path());
-    let member = at.sidecar.as_ref().map_or_else(|| service.clone(), |it| service_name(&stack.name, it.as_str()));
-    let is_sent = |name: &str| request.services.iter().any(|it| it.name == name);
-    let heir = sidecar_members(stack, old).find(|it| is_sent(it) && Group::service_of(&stack.groups, it) == it);
-    let harm = if moves(stack, request, &member, service) {
-        format!(
-            "{member} moves from the service {service} to {}, and could lose its data",
-            Group::service_of(&stack.groups, &member)
-        )
-    } else if let Some(heir) = heir.filter(|_| at.sidecar.is_none() && !is_sent(service)) {
-        format!("{heir} takes the place of {service}, and could get its data")
-    } else {
-        return Ok(());
-    };
-    let why = format!(
-        "{harm} in {path}: first deploy the present services with a named volume there, \
-         `volumes: {{data: {{external: true, name: {}}}}}`, or if the data may be lost, with `x-shoal-disposable: [{path}]`",
-        mount.source
-    );
-    Err(Failure::new(Exit::Conflict, why))
-}
-
-/// Refuses a request after which a program would lack its data, run twice, or run beside its VPN. Also one with
+/// Refuses a request after which a program would run twice, or run beside its VPN. Also one with
 /// settings that a manager of release 0.4 would ignore.
 pub(super) async fn check(
     client: &Client,
@@ -132,17 +90,8 @@ pub(super) async fn check(
     }
     let specs = || present.iter().flat_map(|it| &it.spec);
     let own = specs().filter(|it| it.labels.get(label::STACK) == Some(&stack.name));
-    let regrouped = Vec::from_iter(own.filter_map(|spec| Some((spec, moved_member(stack, request, spec)?))));
-    if !regrouped.is_empty() {
-        let services = regrouped.iter().map(|(spec, _)| spec.name.clone()).collect();
-        let mounts = client.control().list_mounts(pb::ListMountsRequest { services }).await?.into_inner().mounts;
-        for (spec, _) in &regrouped {
-            let own =
-                mounts.iter().filter(|it| it.slot.split_once('.').is_some_and(|(service, _)| service == spec.name));
-            own.filter(|it| has_unnamed_data(it)).try_for_each(|mount| refuse_unnamed(stack, request, spec, mount))?;
-        }
-    }
-    if let Some((spec, member)) = regrouped.iter().find(|(spec, _)| !request.prune && !is_sent(&spec.name)) {
+    let mut dropped = own.filter(|spec| !request.prune && !is_sent(&spec.name));
+    if let Some((spec, member)) = dropped.find_map(|spec| Some((spec, moved_member(stack, request, spec)?))) {
         let why = format!(
             "{member} runs as a part of {}, which the file lacks: deploy with --prune, which ends that",
             spec.name

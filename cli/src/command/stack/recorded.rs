@@ -4,7 +4,8 @@
 use sha2::{Digest as _, Sha256};
 use shoal_client::{Client, projects};
 use shoal_common::project::Project as Record;
-use shoal_compose::{Diagnostic, service_name};
+use shoal_common::service::service_name;
+use shoal_compose::Diagnostic;
 use shoal_flags::args::stack::Project;
 use shoal_proto::pb;
 use std::{

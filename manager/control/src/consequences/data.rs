@@ -43,6 +43,9 @@ pub(super) fn check(
     // A service that was removed below level 9 has left no record of which of its claims it had mounted last.
     let unclaimed = spec.mounts().find(|it| it.claimed_source().is_some() && !is_claimed(it));
     let gets_nothing = new.owner.is_some() && !claims.iter().any(|(claim, data)| is_mounted(claim, data, spec));
+    // A member of a group keeps its volume without a name under another source, if it gets another place in the task.
+    let is_handed_over =
+        |claim: &Claim| after.claims.get(&claim.id).is_some_and(|it| it.source != claim.source && it.counts_for(spec));
     let (mut warnings, mut refused) = (BTreeSet::new(), BTreeMap::new());
     for (claim, data) in claims.iter().copied() {
         let is_replaced = |state: &State| data.instance.is_some_and(|it| state.snapshots.replaced.contains_key(&it));
@@ -55,6 +58,7 @@ pub(super) fn check(
         let target = before.claim_target(claim).unwrap_or_default();
         let loss = match old.map(|it| &it.spec) {
             Some(old) if !claim.counts_for(old) => None,
+            Some(_) if is_handed_over(claim) => None,
             Some(old) if claim.counts_for(spec) => other_subpath(claim, data, old, spec),
             _ if is_mounted(claim, data, spec) => None,
             Some(_) => {

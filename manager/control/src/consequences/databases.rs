@@ -8,7 +8,7 @@ use shoal_common::{
     task::Slot,
     unnamed::Holds,
 };
-use shoal_state::{Claim, Data, Database, Service, State};
+use shoal_state::{Claim, Data, Database, Service, State, path_after_rename};
 use std::path::Path;
 
 use super::{
@@ -41,7 +41,8 @@ pub(super) fn hidden(old: Option<&Service>, new: &Service, before: &State, inten
     let labels = &old.filter(|_| intent.rollback.is_some()).unwrap_or(new).spec.labels;
     before.claims_of_service(&old.unwrap_or(new).spec.name).find_map(|claim| {
         let (data, database) = current(claim, before).filter(|(_, it)| counts(it.holds) && claim.counts_for(spec))?;
-        let (at, path) = (&database.at, database.at.path());
+        let at = &path_after_rename(&database.at, &old.unwrap_or(new).spec, spec)?;
+        let path = at.path();
         if GIVES_UP.items(labels).chain(intent.unmounted.iter().map(String::as_str)).any(|it| at.is_at(it)) {
             return None;
         }

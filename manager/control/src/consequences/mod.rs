@@ -6,6 +6,7 @@ mod data;
 mod databases;
 pub(crate) mod images;
 mod intent;
+mod members;
 pub(crate) mod networks;
 mod schedules;
 mod split;

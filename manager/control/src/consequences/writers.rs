@@ -12,6 +12,7 @@ use std::{collections::BTreeSet, path::Path};
 use super::{
     Consequences, Intent,
     data::{self, quoted},
+    members,
     stacks::is_counterpart,
     storage::{gained, is_running, name_of, written_by},
 };
@@ -40,6 +41,15 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, intent: &Intent
              with --prune, and otherwise run 'shoal service rm {old}' first"
         );
         found.refusals.push(Invalid::because("service", new, why));
+    }
+    let groups = Vec::from_iter(after.services_of_stack(stack).filter(|it| it.spec.is_group() && is_in_file(it)));
+    for old in before.services_of_stack(stack) {
+        // A service that is no group has only its own name, so only a group can get its program.
+        let others = match old.spec.is_group() {
+            true => &Vec::from_iter(after.services_of_stack(stack).filter(|it| is_in_file(it))),
+            false => &groups,
+        };
+        found.refusals.extend(members::left_unnamed(old, others, before));
     }
     for new in after.services_of_stack(stack) {
         let had = before.services.get(&new.id);

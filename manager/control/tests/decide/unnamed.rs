@@ -1,6 +1,7 @@
 //! What follows from the mounts that hosts report: volumes without a name, and disks.
 
 mod databases;
+mod members;
 mod swarm;
 
 use shoal_common::{

@@ -5,6 +5,7 @@ use shoal_common::{
     data::SlotName,
     service::{Mode, Mount, NetworkAttachment, Publish, ServiceSpec},
     task::Slot,
+    unnamed::TaskPath,
 };
 use std::collections::BTreeSet;
 
@@ -22,6 +23,8 @@ pub(crate) struct Takeover<'a> {
 /// Why two services may be one under two names. The strongest reason comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Likeness {
+    /// Both run the same service of the file, as a member of a group.
+    Member,
     StorageAndCommand,
     StorageAndImage,
     Storage,
@@ -68,7 +71,9 @@ impl State {
         let clash = |a: &Publish, b: &Publish| {
             named(a).is_some() && named(a) == named(b) && a.host_ip.zip(b.host_ip).is_none_or(|(a, b)| a == b)
         };
-        if written_by_both(new, old).is_some() {
+        if (new.is_group() || old.is_group()) && new.members().any(|(member, _)| old.has_member(&member)) {
+            Some(Likeness::Member)
+        } else if written_by_both(new, old).is_some() {
             Some(match (is_same_program(new, old), has_same_command) {
                 (true, true) => Likeness::StorageAndCommand,
                 (true, false) => Likeness::StorageAndImage,
@@ -120,11 +125,13 @@ impl State {
         Some(format!("waits until {} has stopped", task.service_name))
     }
 
-    /// The slot that gets the claims of a task. After a rename, that is the slot of the new service.
-    pub(crate) fn claiming_slot(&self, task: &Task) -> SlotName {
-        let mut heirs = self.removed.get(&task.service).into_iter().flat_map(|_| self.services.values());
-        let heir = heirs.find(|it| it.renamed_from.contains(&task.service));
-        heir.map_or_else(|| task.slot_name(), |heir| SlotName { service: heir.spec.name.clone(), slot: task.slot })
+    /// The slot that gets the claim on a path of a task, and the path there. After a rename, that is a slot of the new service.
+    pub(crate) fn claimant(&self, task: &Task, at: &TaskPath) -> (SlotName, TaskPath) {
+        let renamed = self.removed.get(&task.service).and_then(|old| {
+            let heir = &self.services.values().find(|it| it.renamed_from.contains(&old.id))?.spec;
+            Some((SlotName { service: heir.name.clone(), slot: task.slot }, path_after_rename(at, &old.spec, heir)?))
+        });
+        renamed.unwrap_or_else(|| (task.slot_name(), at.clone()))
     }
 
     /// The service that has replaced the task's own, if it needs the data on the task's host. Should that host be
@@ -139,6 +146,14 @@ impl State {
             }
         })
     }
+}
+
+/// Where the program that has had a path has it after a rename. A member of a group may become the task's own container, or
+/// a sidecar. `None` if it has left.
+pub fn path_after_rename(at: &TaskPath, old: &ServiceSpec, new: &ServiceSpec) -> Option<TaskPath> {
+    let Some(member) = old.member_at(at).filter(|_| old.is_group() || new.is_group()) else { return Some(at.clone()) };
+    let has_new_key = at.sidecar.is_none() && !old.has_member(new.name.as_str()) && is_same_program(new, old);
+    new.path_of_member(&member, at.path()).or_else(|| has_new_key.then(|| at.clone()))
 }
 
 fn fixes_same_address(a: &ServiceSpec, b: &ServiceSpec) -> bool {

@@ -34,23 +34,27 @@ fn members_change(lab: &Lab) -> anyhow::Result<()> {
     let file = lab.dir("m1")?.join("members.yaml");
     let up = |keys: &[&str], flag: &str| {
         let common = "image: '127.0.0.1:1/tools:1', pull_policy: never, restart: always, stop_grace_period: 0s, \
-                      deploy: {update_config: {monitor: 0s}}, command: [sh, -c, 'touch /d/mark; exec sleep 999']";
-        let volumes = |key: &str| if key == "keeper" { "[/d]" } else { "[]" };
+                      deploy: {update_config: {monitor: 0s}}, command: [sh, -c, 'echo >>/d/starts; exec sleep 999']";
+        let volumes = |key: &str| if key == "first" { "[]" } else { "[/d]" };
         let member =
             |key: &&str| format!("  {key}: {{{common}, network_mode: 'service:net', volumes: {}}}\n", volumes(key));
         fs::write(&file, format!("services:\n  net: {{{common}}}\n{}", String::from_iter(keys.iter().map(member))))?;
         lab.exec("m1", ["sh", "-c", &format!("shoal up -p members -f {} {flag}", file.display())])
     };
-    up(&["first", "second"], "")?.success()?;
-    ensure!(up(&["second"], "")?.failure(4)?.contains("deploy with --prune"));
-    up(&["keeper"], "--prune")?.success()?;
-    eventually("the volume has its name", SETTLE_TIMEOUT, || {
-        sh(lab, "m1", "shoal stack data members | grep members_keeper.1-d-")
-    })?;
-    ensure!(up(&["first", "keeper"], "--prune")?.failure(4)?.contains("could lose its data in /d"));
-    up(&["keeper", "second"], "")?.success()?;
+    let starts = |key: &str| {
+        let lines =
+            sh(lab, "m1", &format!("shoal compose -p members -f {} exec -T {key} cat /d/starts", file.display()))?;
+        anyhow::Ok(lines.lines().count())
+    };
+    up(&["keeper"], "")?.success()?;
+    ensure!(up(&["first", "keeper"], "")?.failure(4)?.contains("deploy with --prune"));
+    up(&["first", "keeper"], "--prune")?.success()?;
+    ensure!(starts("keeper")? == 2);
+    up(&["keeper", "second"], "--prune")?.success()?;
+    ensure!((starts("keeper")?, starts("second")?) == (3, 1));
     sh(lab, "m1", &format!("shoal compose -p members -f {} stop", file.display()))?;
-    ensure!(up(&["second"], "--prune")?.failure(4)?.contains("could get its data in /d"));
+    up(&["second"], "--prune")?.success()?;
+    ensure!(starts("second")? == 2);
     Ok(())
 }
 

@@ -1,8 +1,9 @@
 //! A project's file together with what the cluster has of it.
 
 use shoal_client::{Client, projects, services, state::TaskExt as _, wait::tasks};
+use shoal_common::service::service_name;
 use shoal_common::{Name, setting::ONE_OFF};
-use shoal_compose::{Group, Stack, service_name};
+use shoal_compose::{Group, Stack};
 use shoal_docker::task::row;
 use shoal_flags::args::stack;
 use shoal_proto::pb;

@@ -1,8 +1,9 @@
 //! Provides what a one-off container of a service needs. Unlike `up`, it changes nothing that is deployed already.
 
 use shoal_client::{Client, networks, pin::same, state::Outcome};
+use shoal_common::service::service_name;
 use shoal_common::{copy::CopyPath, setting::SENT_FILES};
-use shoal_compose::{Group, service_name};
+use shoal_compose::Group;
 use shoal_flags::args::{service::Wait, stack::Up};
 use shoal_proto::pb;
 

@@ -133,7 +133,7 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
             present
                 .iter()
                 .flat_map(|it| &it.spec)
-                .any(|spec| spec.name == shoal_compose::service_name(&stack.name, key))
+                .any(|spec| spec.name == shoal_common::service::service_name(&stack.name, key))
         };
         files.activate(&Vec::from_iter(loaded.inactive.iter().filter(exists).cloned()));
         let keys = loaded.project.services.keys().chain(&loaded.inactive).filter(|_| !checks_all);

@@ -2,7 +2,8 @@
 
 use shoal_client::Client;
 use shoal_common::service::Mode;
-use shoal_compose::{Stack, service_name};
+use shoal_common::service::service_name;
+use shoal_compose::Stack;
 use shoal_flags::{args::stack::Up, service::Spec};
 use shoal_proto::pb;
 

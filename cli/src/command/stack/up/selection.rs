@@ -2,7 +2,8 @@
 //! command does not name.
 
 use shoal_client::state::Outcome;
-use shoal_compose::{Group, Loaded, Stack, service_name};
+use shoal_common::service::service_name;
+use shoal_compose::{Group, Loaded, Stack};
 use shoal_flags::args::stack::Up;
 use shoal_proto::pb;
 use std::collections::BTreeSet;

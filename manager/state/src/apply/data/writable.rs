@@ -5,7 +5,7 @@ use shoal_common::{
     data::{SlotName, Storage},
     service::Mount,
     setting::ONE_OFF,
-    unnamed::{Holds, UnnamedVolumes},
+    unnamed::{Holds, TaskPath, UnnamedVolumes},
     writable::{Fate, HostMounts, MountKind, WritableMount},
 };
 use std::{path::Path, sync::Arc};
@@ -32,12 +32,11 @@ impl State {
     /// task that has written to another volume at that path is replaced.
     pub(in crate::apply) fn follow_mounts(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get(&id).cloned() else { return };
-        let (of, Some(node)) = (self.claiming_slot(&task), task.node.filter(|_| !task.status.state.is_terminal()))
-        else {
-            return;
-        };
+        let Some(node) = task.node.filter(|_| !task.status.state.is_terminal()) else { return };
         for mount in &task.mounts {
             let Some(source) = task.source_of(mount) else { continue };
+            let (of, at) = self.claimant(&task, &mount.at);
+            let source = if mount.behind == MountKind::Unnamed { at.source() } else { source };
             let claimed = self.claim_for(&of, &source).and_then(|claim| Some((claim.id, claim.data.as_ref()?)));
             match (task.fate(mount), claimed, &mount.volume) {
                 (Fate::InSnapshots, None, Some(volume)) if mount.behind == MountKind::Unnamed => {
@@ -49,7 +48,7 @@ impl State {
                     let data = Data { storage, instance: Some(instance), node, host, lease: None, disk: None };
                     self.set_claim(&of, &source, Some(data));
                     if let Some(record) = self.snapshots.slots.get_mut(&of) {
-                        Arc::make_mut(record).to_restore.remove(&mount.at);
+                        Arc::make_mut(record).to_restore.remove(&at);
                     }
                 }
                 // The directory may have got a disk of its own since it was claimed.
@@ -69,8 +68,8 @@ impl State {
                 }
                 (Fate::InSnapshots | Fate::Kept | Fate::Shared | Fate::ThrownAway, ..) => {}
             }
-            self.note_use(&of, &task, mount);
-            self.note_database(&of, &task, mount, &source);
+            self.note_use(&of, &task, mount, &at);
+            self.note_database(&of, &task, mount, &source, at);
         }
         let data = self.slot_data(&task, node);
         if data != task.data {
@@ -87,10 +86,10 @@ impl State {
         }
     }
 
-    fn note_use(&mut self, of: &SlotName, task: &Task, mount: &WritableMount) {
+    fn note_use(&mut self, of: &SlotName, task: &Task, mount: &WritableMount, at: &TaskPath) {
         let Some((holds, container)) = mount.holds.zip(task.spec.container_of(&mount.at)) else { return };
         let is_mounted = |data: &Data| Some(data.node) == task.node && data.storage.volume() == mount.volume.as_ref();
-        let claim = self.claim_for(of, &mount.at.source()).filter(|it| it.data.as_ref().is_some_and(is_mounted));
+        let claim = self.claim_for(of, &at.source()).filter(|it| it.data.as_ref().is_some_and(is_mounted));
         let last_use = Some(LastUse { image: container.image.clone(), holds });
         if let Some(claim) = claim.filter(|it| it.last_use != last_use).cloned() {
             self.claims.insert(claim.id, Claim { last_use, ..claim });
@@ -98,10 +97,10 @@ impl State {
     }
 
     /// A search that has not finished changes nothing. Hosts report no content below level 9.
-    fn note_database(&mut self, of: &SlotName, task: &Task, mount: &WritableMount, source: &str) {
+    fn note_database(&mut self, of: &SlotName, task: &Task, mount: &WritableMount, source: &str, at: TaskPath) {
         let Some((holds, container)) = mount.holds.zip(task.spec.container_of(&mount.at)) else { return };
         // A task may mount several directories of one volume.
-        let mut same = task.mounts.iter().filter(|it| task.source_of(it).as_deref() == Some(source));
+        let mut same = task.mounts.iter().filter(|it| task.source_of(it) == task.source_of(mount));
         let first = same.find(|it| it.holds.is_some_and(Holds::is_database));
         if holds == Holds::Unknown
             || first.is_some_and(|it| it.at != mount.at)
@@ -123,7 +122,7 @@ impl State {
                 image: container.image.clone(),
                 args: container.args.clone(),
                 stack: self.owner_of_task(task).map(|it| it.stack.clone()),
-                at: mount.at.clone(),
+                at,
                 mounts: container.mounts.iter().filter(is_inside).cloned().collect(),
             })
         });

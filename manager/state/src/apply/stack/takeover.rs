@@ -4,6 +4,7 @@ use shoal_common::{
     Name, ServiceId,
     data::SlotName,
     service::{ServiceSpec, SnapshotPolicy},
+    unnamed::TaskPath,
 };
 use std::collections::BTreeSet;
 
@@ -11,7 +12,10 @@ use crate::{
     apply::Entry,
     command::StackSpec,
     reply::Rejection,
-    state::{Claim, Service, Stack, State, Task, takeover::names_service},
+    state::{
+        Claim, Service, Stack, State, Task,
+        takeover::{names_service, path_after_rename},
+    },
 };
 
 /// What a new service gets from the pruned services that made way for it.
@@ -61,12 +65,17 @@ impl State {
 
     /// Each slot gets the claims of the slot with its number. Those on what only the old service mounts stay with its name.
     fn hand_claims_over(&mut self, old: &ServiceSpec, new: &ServiceSpec) {
-        // In a group, the task's own container may now be another program.
-        let is_regrouped = old.sidecars.iter().chain(&new.sidecars).any(|it| it.member.is_some());
-        let passes = |claim: &&Claim| {
-            (claim.is_unnamed() && (!is_regrouped || claim.counts_for(old))) || is_mounted_by(claim, new)
-        };
+        let passes = |claim: &&Claim| claim.is_unnamed() || is_mounted_by(claim, new);
         for mut claim in Vec::from_iter(self.claims_of_service(&old.name).filter(passes).cloned()) {
+            if let Some(at) = TaskPath::of_source(&claim.source) {
+                let Some(at) = path_after_rename(&at, old, new) else { continue };
+                claim.source = at.source();
+            }
+            if let Some(database) = &mut claim.database
+                && let Some(at) = path_after_rename(&database.at, old, new)
+            {
+                database.at = at;
+            }
             claim.of.service = new.name.clone();
             // An earlier service of the new name may have left a claim. Its volume stays on its host.
             let earlier = self.claims_of_slot(claim.of.clone()).find(|it| it.source == claim.source).map(|it| it.id);
