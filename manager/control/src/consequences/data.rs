@@ -16,7 +16,7 @@ use std::{
     path::Path,
 };
 
-use super::{Consequences, Intent, storage::name_of};
+use super::{Consequences, Intent, members, storage::name_of};
 
 /// Data that a slot no longer gets.
 struct Loss<'s> {
@@ -58,7 +58,7 @@ pub(super) fn check(
         let target = before.claim_target(claim).unwrap_or_default();
         let loss = match old.map(|it| &it.spec) {
             Some(old) if !claim.counts_for(old) => None,
-            Some(_) if is_handed_over(claim) => None,
+            Some(old) if is_handed_over(claim) || members::takes_along(claim, data, old, new, after) => None,
             Some(old) if claim.counts_for(spec) => other_subpath(claim, data, old, spec),
             _ if is_mounted(claim, data, spec) => None,
             Some(_) => {

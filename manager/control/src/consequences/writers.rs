@@ -6,7 +6,7 @@ use shoal_common::{
     setting::GIVES_UP,
     unnamed::{Holds, TaskPath},
 };
-use shoal_state::{Service, State, written_by_both};
+use shoal_state::{Service, State, path_after_rename, written_by_both};
 use std::{collections::BTreeSet, path::Path};
 
 use super::{
@@ -50,6 +50,9 @@ pub(super) fn check(stack: &Name, before: &State, after: &State, intent: &Intent
             false => &groups,
         };
         found.refusals.extend(members::left_unnamed(old, others, before));
+    }
+    for new in &added {
+        found.refusals.extend(members::left_with_removed(stack, new, before, after));
     }
     for new in after.services_of_stack(stack) {
         let had = before.services.get(&new.id);
@@ -106,16 +109,22 @@ fn left_database(old: &Service, added: &[&Service], is_pruned: bool, before: &St
     let name = &old.spec.name;
     let mut claims = before.claims_of_service(name).filter(|it| it.data.is_some() && it.counts_for(&old.spec));
     let claim = claims.find(|claim| claim.last_use.as_ref().is_some_and(|it| it.holds.is_database()))?;
-    let path = TaskPath::path_of_source(&claim.source)?;
-    let data = claim.data.as_ref()?;
+    let (at, data) = (TaskPath::of_source(&claim.source)?, claim.data.as_ref()?);
+    let path = at.path();
+    // The refusal for a member that moves says more.
+    let member = old.spec.member_at(&at);
     let is_meant = |new: &&Service| {
-        new.renamed_from.contains(&old.id)
+        (new.renamed_from.contains(&old.id) && path_after_rename(&at, &old.spec, &new.spec).is_some())
+            || member.as_ref().is_some_and(|it| new.spec.has_member(it))
             || GIVES_UP.items(&new.spec.labels).any(|it| it == path)
             || new.spec.mounts().any(|it| name_of(it) == Some(data.storage.as_str()))
     };
     let is_server = is_pruned && claim.last_use.as_ref().is_some_and(|it| it.holds == Holds::Database);
-    let any = added.iter().find(|new| is_server && new.spec.job.is_none() && new.renamed_from.is_empty());
-    let new = added.iter().find(|new| is_counterpart(new, old)).or(any).filter(|_| !added.iter().any(is_meant))?;
+    let has_new_program = |new: &&&Service| new.spec.members().any(|(name, _)| !old.spec.has_member(&name));
+    let is_unrelated = |new: &Service| new.renamed_from.is_empty() || new.renamed_from.contains(&old.id);
+    let mut new = added.iter().filter(has_new_program);
+    let any = new.clone().find(|new| is_server && new.spec.job.is_none() && is_unrelated(new));
+    let new = new.find(|new| is_counterpart(new, old)).or(any).filter(|_| !added.iter().any(is_meant))?;
     let keep = data::how_to_keep(claim, data)?;
     let why = format!(
         "it would start without the database that {name} has at {path}. To rename that service, deploy with --prune, and \
@@ -201,7 +210,7 @@ fn handed_on(place: &str, old: &Service, new: &Service, before: &State) -> Optio
     before.tasks_of_service(old.id).any(|task| task.is_live() && task.node.is_some()).then(|| {
         format!(
             "{name} would write to {place} while the present tasks of {giver} still do; deploy the change of {giver} first, \
-             and that of {name} afterwards"
+             and that of {name} afterwards, or stop {giver} for this deploy"
         )
     })
 }

@@ -3,7 +3,7 @@
 use shoal_common::{
     Name, ServiceId,
     data::SlotName,
-    service::{Mode, Mount, NetworkAttachment, Publish, ServiceSpec},
+    service::{ContainerSpec, Mode, Mount, NetworkAttachment, Publish, ServiceSpec},
     task::Slot,
     unnamed::TaskPath,
 };
@@ -84,7 +84,7 @@ impl State {
         } else {
             // Only volumes without a name are left. A service without data serves on until the new one runs.
             let names_storage = written(new).chain(written(old)).next().is_some();
-            let is_same = has_same_image(new, old) && has_same_command;
+            let is_same = has_same_image(a, b) && has_same_command;
             (!names_storage && is_same && self.may_have_unnamed(service)).then_some(Likeness::Image)
         }
     }
@@ -152,8 +152,27 @@ impl State {
 /// a sidecar. `None` if it has left.
 pub fn path_after_rename(at: &TaskPath, old: &ServiceSpec, new: &ServiceSpec) -> Option<TaskPath> {
     let Some(member) = old.member_at(at).filter(|_| old.is_group() || new.is_group()) else { return Some(at.clone()) };
-    let has_new_key = at.sidecar.is_none() && !old.has_member(new.name.as_str()) && is_same_program(new, old);
-    new.path_of_member(&member, at.path()).or_else(|| has_new_key.then(|| at.clone()))
+    let renamed = || {
+        // A member with a new key is known only by its program, and only if no other has that.
+        let own = old.container_of(at)?;
+        let [before, after] = [(old, new), (new, old)].map(|(spec, other)| {
+            let only_here = spec.members().filter(|(name, _)| !other.has_member(name));
+            let paths = only_here.map(|(name, sidecar)| (name, TaskPath::new(sidecar.cloned(), at.path())));
+            let is_same = |(name, at): &(String, TaskPath)| {
+                spec.container_of(at).is_some_and(|it| runs_the_same((name, it), (&member, own)))
+            };
+            Vec::from_iter(paths.filter(is_same))
+        });
+        let ([_], [(_, at)]) = (&before[..], &after[..]) else { return None };
+        Some(at.clone())
+    };
+    new.path_of_member(&member, at.path()).or_else(renamed)
+}
+
+/// Whether two members, each with its name, have the same command, and images that differ at most in their tags.
+fn runs_the_same((a_name, a): (&str, &ContainerSpec), (b_name, b): (&str, &ContainerSpec)) -> bool {
+    let are_built = name_and_digest(a).0 == a_name && name_and_digest(b).0 == b_name;
+    (&a.entrypoint, &a.args) == (&b.entrypoint, &b.args) && (are_built || has_same_image(a, b))
 }
 
 fn fixes_same_address(a: &ServiceSpec, b: &ServiceSpec) -> bool {
@@ -196,18 +215,18 @@ pub(crate) fn names_service(source: &str) -> bool {
 
 /// Whether both have the same image, or may have been built from the same source. That alone shows no rename.
 fn is_same_program(a: &ServiceSpec, b: &ServiceSpec) -> bool {
-    let is_built = |spec: &ServiceSpec| name_and_digest(spec).0 == spec.name.as_str();
-    has_same_image(a, b) || (is_built(a) && is_built(b) && a.container.args == b.container.args)
+    let is_built = |spec: &ServiceSpec| name_and_digest(&spec.container).0 == spec.name.as_str();
+    has_same_image(&a.container, &b.container) || (is_built(a) && is_built(b) && a.container.args == b.container.args)
 }
 
 /// Whether the images differ at most in their tags, or have the same digest: a built image has its service's name.
-fn has_same_image(a: &ServiceSpec, b: &ServiceSpec) -> bool {
+fn has_same_image(a: &ContainerSpec, b: &ContainerSpec) -> bool {
     let ((a_name, a_digest), (b_name, b_digest)) = (name_and_digest(a), name_and_digest(b));
     a_name == b_name || (a_digest.is_some() && a_digest == b_digest)
 }
 
-fn name_and_digest(spec: &ServiceSpec) -> (&str, Option<&str>) {
-    let image = spec.container.image.as_str();
+fn name_and_digest(container: &ContainerSpec) -> (&str, Option<&str>) {
+    let image = container.image.as_str();
     let (name, digest) = image.split_once('@').map_or((image, None), |(name, digest)| (name, Some(digest)));
     (name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).map_or(name, |(name, _)| name), digest)
 }

@@ -5,26 +5,28 @@ use shoal_common::{
     data::VolumeInstanceId,
     inventory::Inventory,
     label,
-    service::{Member, ServiceSpec, Sidecar, VolumeName},
-    setting::DISPOSABLE,
+    service::{Member, Mode, Mount, ServiceSpec, Sidecar, VolumeName},
+    setting::{DISPOSABLE, GIVES_UP},
     unnamed::TaskPath,
     writable::{MountKind, WritableMount},
 };
-use shoal_state::Task;
+use shoal_state::{Command, Task};
 use std::collections::BTreeMap;
 
 use super::made;
 use crate::{
+    data::mount,
     lab::{Lab, spec},
     stacks::{change, deploy, has, id, up},
 };
 
-/// The last key gives the name. Each member's image is its key without digits.
+/// The last key gives the name. Each member's image is its key without digits, and a 9 gives it another command.
 fn group(keys: &str) -> ServiceSpec {
     let single = |key: &str| {
         let mut spec = spec(&format!("shop_{key}"), 1);
         spec.container.labels.insert(label::STACK.to_owned(), "shop".to_owned());
         spec.container.image = key.replace(char::is_numeric, "");
+        spec.container.args.extend(key.ends_with('9').then(|| "other".to_owned()));
         spec
     };
     let mut keys = Vec::from_iter(keys.split(' '));
@@ -68,6 +70,10 @@ fn each_member_keeps_its_own_volume_also_if_it_first_writes_as_it_ends() {
         ("vpn qbit sonarr", "vpn qbit", vec![("vpn", "vpn"), ("qbit", "qbit")]),
         ("vpn app1 app2", "vpn app2 app1", vec![("vpn", "vpn"), ("app1", "app1"), ("app2", "app2")]),
         ("vpn app1 app2", "vpn app1", vec![("vpn", "vpn"), ("app1", "app1")]),
+        ("vpn qbit", "vpn qbit2 bazarr", vec![("vpn", "vpn"), ("qbit2", "qbit")]),
+        ("vpn sonarr qbit", "vpn qbit2 sonarr", vec![("vpn", "vpn"), ("qbit2", "qbit"), ("sonarr", "sonarr")]),
+        ("vpn app", "vpn app1 app2", vec![("vpn", "vpn")]),
+        ("vpn app", "vpn app9", vec![("vpn", "vpn")]),
         ("vpn qbit", "vpn", vec![("vpn", "vpn")]),
         ("vpn", "vpn qbit", vec![("vpn", "vpn")]),
     ] {
@@ -90,22 +96,51 @@ fn each_member_keeps_its_own_volume_also_if_it_first_writes_as_it_ends() {
 }
 
 #[test]
-fn a_split_or_a_merge_is_refused_until_the_data_is_disposable() {
-    for (from, to) in [("vpn a b", ["vpn b", "a"]), ("vpn", ["vpn app", "other"])] {
-        for is_written in [false, true] {
+fn a_split_or_a_merge_is_refused_until_one_of_its_remedies_is_followed() {
+    for (from, to, at) in [("db a", ["a", "db"], "/data"), ("db", ["db app", "other"], "db:/data")] {
+        for (is_written, keeps) in [(false, false), (true, false), (true, true)] {
             let (mut lab, old, app) = (Lab::new(1), group(from), group("app"));
             up(&mut lab, &[&old, &app]);
             let first = task(&lab, &old);
-            report(&mut lab, &old, &first, is_written);
+            let mut volumes = report(&mut lab, &old, &first, is_written);
             let mut new = to.map(group);
-            let refusal = change(&mut lab, deploy(&[&new[0], &new[1]], true)).unwrap_err();
-            has(&refusal, "/data");
-            if from == "vpn" {
-                has(&refusal, "x-shoal-disposable: [/data]");
-                DISPOSABLE.add(&mut new[0].labels, "vpn:/data");
-                new[0].follow_path_labels().unwrap();
-                change(&mut lab, deploy(&[&new[0], &new[1]], true)).unwrap();
+            let mut attempt = |lab: &mut Lab, edit: &dyn Fn(&mut ServiceSpec)| {
+                for spec in &mut new {
+                    // The other member's data is of no interest here.
+                    (spec.name.as_str() == "shop_a").then(|| DISPOSABLE.add(&mut spec.labels, "/data"));
+                    spec.has_member("shop_db").then(|| edit(spec));
+                    spec.follow_path_labels().unwrap();
+                }
+                change(lab, deploy(&[&new[0], &new[1]], true))
+            };
+            has(&attempt(&mut lab, &|_| {}).unwrap_err(), "shop_db would change its service");
+            if !keeps {
+                attempt(&mut lab, &|spec| DISPOSABLE.add(&mut spec.labels, at)).unwrap();
+                continue;
             }
+            let volume = Mount { target: "/data".to_owned(), ..mount(volumes.remove("shop_db").unwrap().as_str()) };
+            let mounts = |spec: &mut ServiceSpec| {
+                spec.sidecars.first_mut().map_or(&mut spec.container, |it| &mut it.container).mounts =
+                    vec![volume.clone()];
+            };
+            has(&attempt(&mut lab, &mounts).unwrap_err(), &format!("stop {} first", old.name));
+            up(&mut lab, &[&ServiceSpec { mode: Mode::Replicated { replicas: 0 }, ..old }, &app]);
+            attempt(&mut lab, &mounts).unwrap();
         }
+    }
+}
+
+#[test]
+fn a_member_does_not_start_empty_because_its_stack_was_down() {
+    for (from, to) in [("vpn m", "vpn m a"), ("vpn m a", "vpn m"), ("vpn", "vpn a")] {
+        let (mut lab, old, mut new) = (Lab::new(1), group(from), group(to));
+        up(&mut lab, &[&old]);
+        let first = task(&lab, &old);
+        report(&mut lab, &old, &first, true);
+        change(&mut lab, Command::RemoveStack { name: "shop".parse().unwrap() }).unwrap();
+        lab.settle_in_time();
+        has(&change(&mut lab, deploy(&[&new], true)).unwrap_err(), "deploy the earlier file");
+        GIVES_UP.add(&mut new.labels, "/data");
+        change(&mut lab, deploy(&[&new], true)).unwrap();
     }
 }
