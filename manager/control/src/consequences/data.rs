@@ -58,6 +58,7 @@ pub(super) fn check(
         let target = before.claim_target(claim).unwrap_or_default();
         let loss = match old.map(|it| &it.spec) {
             Some(old) if !claim.counts_for(old) => None,
+            Some(old) if members::is_dropped(claim, old, spec) => Some(loss(left_behind(claim, data, target))),
             Some(old) if is_handed_over(claim) || members::takes_along(claim, data, old, new, after) => None,
             Some(old) if claim.counts_for(spec) => other_subpath(claim, data, old, spec),
             _ if is_mounted(claim, data, spec) => None,

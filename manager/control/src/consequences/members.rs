@@ -10,7 +10,7 @@ use shoal_common::{
 };
 use shoal_state::{Claim, Data, Service, State};
 
-use super::data::is_mounted;
+use super::data::{how_to_keep, is_mounted};
 
 /// Whether the claimed data goes to another service with a member that leaves this group. [`left_unnamed`] judges a volume
 /// without a name.
@@ -23,6 +23,16 @@ pub(super) fn takes_along(claim: &Claim, data: &Data, old: &ServiceSpec, new: &S
     })
 }
 
+/// Whether a member that stays in a group has written to the claimed data, and no longer mounts it. Another member may.
+pub(super) fn is_dropped(claim: &Claim, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+    let mounts = |spec: &ServiceSpec, member: &str, only_written: bool| {
+        let mut mounts = spec.container_of(&spec.path_of_member(member, "/")?)?.mounts.iter();
+        Some(mounts.any(|it| it.claimed_source() == Some(&claim.source) && !(only_written && it.read_only)))
+    };
+    let drops = |member: &str| (mounts(old, member, true), mounts(new, member, false)) == (Some(true), Some(false));
+    old.is_group() && old.members().any(|(member, _)| drops(&member))
+}
+
 /// `wanted` are the services of the file that may have got a member of `old`.
 pub(super) fn left_unnamed(old: &Service, wanted: &[&Service], before: &State) -> Option<Invalid> {
     let others = Vec::from_iter(wanted.iter().filter(|it| it.id != old.id && !it.renamed_from.contains(&old.id)));
@@ -30,6 +40,7 @@ pub(super) fn left_unnamed(old: &Service, wanted: &[&Service], before: &State) -
     let name = &old.spec.name;
     let claims = before.claims_of_service(name).filter(|it| it.counts_for(&old.spec));
     let written = Vec::from_iter(claims.filter_map(|it| Some((TaskPath::of_source(&it.source)?, it.data.as_ref()?))));
+    let stop = format!("'shoal service scale {name}=0'");
     // A program may write its first file as it ends.
     let unwritten = before.unwritten(old).into_iter().map(|(_, at, _)| at);
     let runs = before.tasks_of_service(old.id).any(|it| it.node.is_some() && !it.status.state.is_terminal());
@@ -44,10 +55,10 @@ pub(super) fn left_unnamed(old: &Service, wanted: &[&Service], before: &State) -
             [] if !there.is_kept_in(container) => return None,
             [] => format!("mount a named volume at {path}"),
             [volume] if mount.is_some_and(|it| it.claimed_source() == Some(volume)) => {
-                runs.then(|| format!("stop {name} first, so that the two do not write at once"))?
+                runs.then(|| format!("first run {stop}, so that the two do not write at once"))?
             }
             [volume] => format!(
-                "stop {name}, and mount a volume at {path} that the file defines as '{{external: true, name: {volume}}}'"
+                "run {stop}, and mount a volume at {path} that the file defines as '{{external: true, name: {volume}}}'"
             ),
             _ => "leave it where it is, because each replica has its own".to_owned(),
         };
@@ -62,11 +73,11 @@ pub(super) fn left_unnamed(old: &Service, wanted: &[&Service], before: &State) -
 
 /// Refuses a new service with a member whose data a removed service of another name has. Only a rename hands that over.
 pub(super) fn left_with_removed(stack: &Name, new: &Service, before: &State, after: &State) -> Option<Invalid> {
-    let (spec, prefix) = (&new.spec, format!("{stack}_"));
+    let spec = &new.spec;
     let is_removed = |name: &Name| *name != spec.name && before.services.named(name.as_str()).is_none();
     let mut claims = before.claims.values().filter(|it| it.was_written == Some(true) && it.data.is_some());
     claims.find_map(|claim| {
-        let name = Some(&claim.of.service).filter(|it| it.as_str().starts_with(&prefix) && is_removed(it))?;
+        let name = Some(&claim.of.service).filter(|it| is_removed(it) && after.stack_of_name(it.as_str()) == Some(stack))?;
         let at = TaskPath::of_source(&claim.source)?;
         let member = at.sidecar.as_ref().map_or_else(|| name.to_string(), |it| service_name(stack.as_str(), it.as_str()));
         let (there, path) = (spec.path_of_member(&member, at.path())?, at.path());
@@ -74,8 +85,9 @@ pub(super) fn left_with_removed(stack: &Name, new: &Service, before: &State, aft
             || GIVES_UP.items(&spec.labels).any(|it| at.is_at(it))
             || after.claims_of_service(&spec.name).any(|it| it.source == there.source());
         let why = format!(
-            "{member} would start without the data that it had in {path} as a part of the removed service {name}. To keep \
-             that, deploy the earlier file, and then this one with --prune. To go on without it, give that member '{}: [{path}]'",
+            "{member} would start without the data that it had in {path} as a part of the removed service {name}. {}. Or \
+             deploy the earlier file, and then this one with --prune. To go on without it, give that member '{}: [{path}]'",
+            how_to_keep(claim, claim.data.as_ref()?)?,
             GIVES_UP.key()
         );
         (!is_settled).then(|| Invalid::because("service", &spec.name, why))

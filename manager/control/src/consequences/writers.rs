@@ -210,7 +210,7 @@ fn handed_on(place: &str, old: &Service, new: &Service, before: &State) -> Optio
     before.tasks_of_service(old.id).any(|task| task.is_live() && task.node.is_some()).then(|| {
         format!(
             "{name} would write to {place} while the present tasks of {giver} still do; deploy the change of {giver} first, \
-             and that of {name} afterwards, or stop {giver} for this deploy"
+             and that of {name} afterwards, or first run 'shoal service scale {giver}=0'"
         )
     })
 }

@@ -33,6 +33,12 @@ impl State {
         self.stacks.keys().chain(&self.former_stacks)
     }
 
+    /// The stack with the longest prefix of this name.
+    pub fn stack_of_name(&self, name: &str) -> Option<&Name> {
+        let owns = |stack: &&Name| name.strip_prefix(stack.as_str()).is_some_and(|rest| rest.starts_with('_'));
+        self.name_owners().filter(owns).max_by_key(|stack| stack.as_str().len())
+    }
+
     pub(super) fn owns_names(&self, stack: &Name) -> bool {
         self.stacks.contains_key(stack) || self.former_stacks.contains(stack)
     }

@@ -123,7 +123,7 @@ fn a_split_or_a_merge_is_refused_until_one_of_its_remedies_is_followed() {
                 spec.sidecars.first_mut().map_or(&mut spec.container, |it| &mut it.container).mounts =
                     vec![volume.clone()];
             };
-            has(&attempt(&mut lab, &mounts).unwrap_err(), &format!("stop {} first", old.name));
+            has(&attempt(&mut lab, &mounts).unwrap_err(), &format!("first run 'shoal service scale {}=0'", old.name));
             up(&mut lab, &[&ServiceSpec { mode: Mode::Replicated { replicas: 0 }, ..old }, &app]);
             attempt(&mut lab, &mounts).unwrap();
         }
@@ -143,4 +143,18 @@ fn a_member_does_not_start_empty_because_its_stack_was_down() {
         GIVES_UP.add(&mut new.labels, "/data");
         change(&mut lab, deploy(&[&new], true)).unwrap();
     }
+}
+
+#[test]
+fn a_reader_does_not_hide_that_the_writer_loses_its_volume() {
+    let reader = Mount { read_only: true, ..mount("rows") };
+    let (mut lab, mut old, mut alone) = (Lab::new(1), group("backup db"), group("backup"));
+    (old.container.mounts, old.sidecars[0].container.mounts) = (vec![mount("rows")], vec![reader.clone()]);
+    alone.container.mounts = vec![reader];
+    up(&mut lab, &[&old]);
+    let mut new = old.clone();
+    new.container.mounts = vec![mount("typo")];
+    has(&change(&mut lab, deploy(&[&new], true)).unwrap_err(), "would no longer get its data");
+    new.sidecars.clear();
+    has(&change(&mut lab, deploy(&[&new, &alone], true)).unwrap_err(), "would no longer get its data");
 }
