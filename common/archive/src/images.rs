@@ -20,8 +20,6 @@ const JSON_MAX_BYTES: u64 = 8 << 20;
 const INDEX_DEPTH: usize = 3;
 const ENTRIES_MAX: usize = 10_000;
 
-/// An entry of an index with one of these describes an image, as an attestation or a signature does.
-const ABOUT_AN_IMAGE: [&str; 2] = ["vnd.docker.reference.type", "io.containerd.manifest.subject"];
 const NAMES: [&str; 2] = ["io.containerd.image.name", "org.opencontainers.image.ref.name"];
 
 /// An image for one platform. All its files are in the archive.
@@ -69,6 +67,13 @@ struct Descriptor {
     media_type: Option<String>,
     platform: Option<Platform>,
     annotations: Option<BTreeMap<String, String>>,
+}
+
+impl Descriptor {
+    /// OCI's types of layers have `.tar` in their names, and Docker's have `.rootfs.`.
+    fn is_file_system(&self) -> bool {
+        self.media_type.as_ref().is_none_or(|kind| kind.contains(".tar") || kind.contains(".rootfs."))
+    }
 }
 
 /// Only the configuration of an image has this field.
@@ -190,8 +195,7 @@ impl Unpacked {
                 return Err(invalid(format!("its indexes have more than {ENTRIES_MAX} entries")));
             }
             let annotation = |key: &str| entry.annotations.as_ref()?.get(key);
-            let has_no_system = entry.platform.as_ref().is_some_and(|it| it.os == "unknown");
-            if has_no_system || ABOUT_AN_IMAGE.into_iter().any(|key| annotation(key).is_some()) {
+            if entry.platform.as_ref().is_some_and(|it| it.os == "unknown") {
                 continue;
             }
             let own = NAMES.into_iter().find_map(annotation).filter(|_| names.is_empty());
@@ -220,7 +224,9 @@ impl Unpacked {
         if let Some(entries) = manifests {
             return self.walk(entries, names, &way, found);
         }
-        let Some(descriptor) = config else { return Ok(()) };
+        // A signature or an attestation may have the configuration of an image, and JSON as its layer.
+        let has_files = layers.iter().flatten().all(Descriptor::is_file_system);
+        let Some(descriptor) = config.filter(|_| has_files) else { return Ok(()) };
         let config = self.blob(&descriptor)?;
         let is_an_image = match json::<Config>(&config.1) {
             // An artifact may have anything there.
@@ -258,6 +264,8 @@ mod tests {
     use super::*;
     use serde_json::{Value, json};
 
+    const GZIPPED: &str = "application/vnd.oci.image.layer.v1.tar+gzip";
+
     fn to(blob: &str) -> Value {
         json!({"digest": format!("sha256:{blob}")})
     }
@@ -277,10 +285,13 @@ mod tests {
         let platforms = [on("amd", "amd64"), on("arm", "arm64"), on("gone", "s390x"), on("half", "386"), attestation];
         let blobs = [
             ("all", json!({"manifests": platforms})),
-            ("amd", json!({"config": to("of-amd"), "layers": [to("layer")]})),
+            ("amd", json!({"config": to("of-amd"), "layers": [with("layer", "mediaType", json!(GZIPPED))]})),
             ("arm", json!({"config": to("of-arm"), "layers": [to("layer")]})),
             ("half", json!({"config": to("of-arm"), "layers": [to("gone")]})),
-            ("signed", json!({"config": to("of-amd"), "layers": []})),
+            (
+                "signed",
+                json!({"config": to("of-amd"), "layers": [with("layer", "mediaType", json!("application/json"))]}),
+            ),
             ("artifact", json!({"config": to("empty"), "layers": [to("gone")]})),
             ("damaged", json!({"config": to("layer")})),
             ("loop", json!({"manifests": [to("loop")]})),
@@ -302,7 +313,7 @@ mod tests {
 
     #[test]
     fn only_whole_manifests_with_an_images_configuration_count() {
-        let signature = with("signed", "annotations", json!({"io.containerd.manifest.subject": "sha256:amd"}));
+        let signature = to("signed");
         let index = [named("all", "example/app:1"), signature.clone(), to("artifact")];
         assert_eq!(listed(&index, None).unwrap(), ["example/app:1 of-amd", "example/app:1 of-arm"]);
         let manifest = json!([{"Config": "blobs/sha256/of-amd", "RepoTags": ["app:1", "app:2"], "Layers": null}]);
