@@ -101,7 +101,8 @@ impl Agent {
             .introduce(|it| *it = Introduction { machine, copied_in, position: remembered.position(), ..*it });
         let (node, node_rx) = watch::channel(remembered.node.clone());
         let (assignment, assignment_rx) = watch::channel(Arc::new(remembered));
-        host.follow(assignment_rx.clone());
+        let (received, received_rx) = watch::channel(assignment_rx.borrow().clone());
+        host.follow([assignment_rx.clone(), received_rx.clone()]);
         let (session_state, session_state_rx) = watch::channel(SessionState::default());
         let (lost, lost_rx) = watch::channel(String::new());
         let (converged, converged_rx) = watch::channel(Converged::default());
@@ -134,7 +135,8 @@ impl Agent {
         let (for_tasks_rx, corrected_rx) = (for_tasks.subscribe(), for_network.subscribe());
         let corrections = Corrections {
             host: host.clone(),
-            assigned: assignment_rx.clone(),
+            stored: assignment_rx.clone(),
+            received: received_rx.clone(),
             for_tasks,
             for_network,
             peers: Peers {
@@ -184,9 +186,9 @@ impl Agent {
         let proxy = supervisor.progress();
         let asking = host.clone();
         let ask = move || asking.ask_for_secrets();
-        let fetching = proxy::held::follow(certificates, assignment_rx.clone(), manager_rx.clone(), ask.clone());
+        let fetching = proxy::held::follow(certificates, received_rx.clone(), manager_rx.clone(), ask.clone());
         forever(owner, "agent: certificates", fetching);
-        let following = proxy::held::follow(files, assignment_rx.clone(), manager_rx.clone(), ask);
+        let following = proxy::held::follow(files, received_rx, manager_rx.clone(), ask);
         forever(owner, "agent: files of routes", following);
         forever(owner, "agent: proxy", supervisor.run(corrected_rx));
         forever(owner, "agent: health report", health_report::run(host.clone(), converged_rx.clone(), proxy.clone()));
@@ -222,6 +224,8 @@ impl Agent {
             managers,
             store,
             assignment,
+            received,
+            unstored: watch::Sender::default(),
             node,
             session_state,
             lost,

@@ -85,9 +85,12 @@ pub(crate) async fn follow(
             }
         }
         now.conditions = conditions(host.runtime().images().space().ok(), host.shuts_down(), &now.conditions);
-        now.conditions.extend(host.store().is_hung().then(|| {
-            let message = "this host applies no changes, because the disk of its data directory does not answer";
-            Condition::of(Code::Stalled, message, Effect::Avoid)
+        now.conditions.extend(host.store().stall().map(|why| {
+            Condition::of(
+                Code::Stalled,
+                &format!("this host starts and stops no containers, because {why}"),
+                Effect::Avoid,
+            )
         }));
         now.conditions.extend(frozen(&host));
         now.conditions.extend(converged.borrow().conditions.iter().cloned());

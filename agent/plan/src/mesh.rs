@@ -22,6 +22,9 @@ pub const INGRESS_BITS: u32 = ENCRYPTED | (((1 << NodeIndex::BITS) - 1) << NodeI
 /// An index that no host has. A packet sent there goes to the ingress node that its source address names.
 const GATEWAY: u32 = NodeIndex::MAX + 1;
 
+/// The TCP port at which a serving host refuses connections through the mesh, to show that it is alive.
+pub const PROBE_PORT: u16 = 1;
+
 /// The host's link to the mesh.
 pub fn link() -> LinkName {
     names::host_uplink(Vni::MESH)

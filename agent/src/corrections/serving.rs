@@ -4,7 +4,7 @@ use shoal_common::{
     NodeId, Vtep,
     assignment::{
         Assignment,
-        backends::{Serving, serving},
+        backends::{Serving, differences, serving},
     },
 };
 use shoal_proto::convert::serving_report;
@@ -18,7 +18,7 @@ use crate::{Host, session::SessionState};
 /// Where the tasks of this host differ from `assignment`.
 pub(super) fn own(host: &Host, assignment: &Assignment) -> Serving {
     let working = host.working().borrow();
-    working.as_ref().map(|working| serving(assignment, |id| working.contains(&id))).unwrap_or_default()
+    working.as_ref().map(|working| differences(assignment, |id| working.contains(&id))).unwrap_or_default()
 }
 
 /// Never returns.
@@ -32,16 +32,14 @@ pub(super) async fn spread(host: &Host, peers: &Peers, mut session_state: watch:
     std::future::pending().await
 }
 
-/// The calls begin when the tasks first differ from the assignment.
+/// The report has all services, because the managers may have told other hosts something else than this one.
 async fn rounds(host: &Host, peers: &Peers) {
     let (mut due, mut spread) = (Due::new(), None);
     loop {
         tick(peers::PAUSE).await;
-        let assignment = host.assignment();
-        let now = own(host, &assignment);
-        if spread.is_none() && now.is_empty() {
-            continue;
-        }
+        let assignment = host.received();
+        let now = host.working().borrow().as_ref().map(|working| serving(&assignment, |id| working.contains(&id)));
+        let Some(now) = now.filter(|now| !now.is_empty()) else { continue };
         let (hosts, report) = (with_clients(&assignment), &serving_report(&now));
         if spread.replace(now) != spread {
             due.clear();

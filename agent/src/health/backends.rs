@@ -2,11 +2,15 @@
 //!
 //! While the managers take dead hosts out of use, the checks of [paths](super::Paths), [ports](super::Ports) and
 //! [sizes](super::Sizes) visit the peers in turn. Backends are probed only on a host where a check has got no answer, so they
-//! cost nothing at rest. Without managers, each endpoint is in doubt.
+//! cost nothing at rest. Without managers, each endpoint is in doubt, and so is each host to which the routing mesh leads.
 
 use shoal_common::{
     NetworkId, NodeId, ServiceId, WorkloadId,
     assignment::{Assignment, backends::Observed},
+};
+use shoal_plan::{
+    mesh::{PROBE_PORT, Side},
+    nft::Ip,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,6 +29,8 @@ enum Backend {
     Endpoint(NetworkId, WorkloadId),
     /// The tasks that the routing mesh reaches on the host.
     Ingress(ServiceId),
+    /// The host's own end of the routing mesh. It answers whatever its services publish.
+    Host,
 }
 
 type Key = (NodeId, Backend);
@@ -42,6 +48,7 @@ pub(crate) struct Knock {
 struct Probed {
     round: u64,
     failures: u32,
+    is_answered: bool,
 }
 
 #[derive(Debug, Default)]
@@ -69,6 +76,21 @@ fn of_overlays(
     all
 }
 
+/// One probe for each other host that has tasks behind the routing mesh.
+fn of_hosts(assignment: &Assignment) -> impl Iterator<Item = Knock> {
+    let own = assignment.node.as_ref().and_then(|node| Some((node.id, node.mesh?.index)));
+    let mut all = BTreeMap::new();
+    for ((own, index), row) in own.into_iter().flat_map(|own| assignment.ingress.values().map(move |row| (own, row))) {
+        for (node, peer) in
+            row.hosts.iter().filter_map(|(node, it)| Some((*node, it.mesh?.to))).filter(|it| it.0 != own)
+        {
+            all.entry(node)
+                .or_insert_with(|| Side { index, encrypted: row.encrypted }.to(Ip::of(peer.vtep), peer.index));
+        }
+    }
+    all.into_iter().map(|(node, ip)| Knock { key: (node, Backend::Host), from: None, to: (ip, PROBE_PORT).into() })
+}
+
 impl Backends {
     /// Chooses the probes of the next round: first those that have just failed, and then those that have waited longest.
     /// `unanswered` has the hosts where another check has got no answer.
@@ -88,6 +110,8 @@ impl Backends {
             // Every host of the cluster forwards to these, so their probes would flood the hosts with tasks.
             let ingress = mesh_targets(assignment).filter(|it| doubted.contains(&it.node));
             all.extend(ingress.map(|it| Knock { key: (it.node, Backend::Ingress(it.service)), from: None, to: it.to }));
+            let has_failed = |knock: &Knock| self.probed.get(&knock.key).is_some_and(|it| it.failures > 0);
+            all.extend(of_hosts(assignment).filter(|knock| is_alone || has_failed(knock)));
         }
         self.probed = all.iter().filter_map(|it| Some((it.key, *self.probed.get(&it.key)?))).collect();
         all.sort_by_cached_key(|it| {
@@ -102,18 +126,29 @@ impl Backends {
     pub(crate) fn note(&mut self, knock: Knock, is_answered: Option<bool>) {
         let last = self.probed.entry(knock.key).or_default();
         let failures = if is_answered == Some(false) { last.failures.saturating_add(1) } else { 0 };
-        *last = Probed { round: self.round, failures };
+        *last = Probed { round: self.round, failures, is_answered: is_answered == Some(true) };
     }
 
-    /// The backends that get no clients.
-    pub(crate) fn observed(&self) -> Observed {
-        let mut found = Observed::default();
-        for (&(node, backend), _) in self.probed.iter().filter(|(_, it)| it.failures >= FAILURES) {
+    /// The backends that get no clients, and the hosts that may get theirs back.
+    pub(crate) fn observed(&self, is_alone: bool) -> Observed {
+        let (mut found, mut answered) = (Observed::default(), BTreeMap::new());
+        for (&(node, _), probed) in self.probed.iter().filter(|(_, it)| it.is_answered) {
+            answered.entry(node).and_modify(|round| *round = probed.round.max(*round)).or_insert(probed.round);
+        }
+        for (&(node, backend), probed) in self.probed.iter().filter(|(_, it)| it.failures >= FAILURES) {
             match backend {
                 Backend::Endpoint(network, id) => found.silent.insert((network, id)),
                 Backend::Ingress(service) => found.dark.insert((service, node)),
+                // Only the mesh may be broken, or the host may be of release 0.4.
+                Backend::Host
+                    if answered.get(&node).is_some_and(|round| round + u64::from(FAILURES) > probed.round) =>
+                {
+                    false
+                }
+                Backend::Host => found.dead.insert(node),
             };
         }
+        found.reached.extend(answered.into_keys().filter(|_| is_alone));
         found
     }
 }
@@ -136,7 +171,7 @@ mod tests {
         assert_eq!(round(backends, &[], false, &[150]), [0; 0]);
         for (unanswered, dead, is_silent) in [(&[150][..], &[150][..], false), (&[], &[150], true), (&[], &[], false)] {
             assert_eq!(round(backends, unanswered, false, dead), [150]);
-            assert_eq!(backends.observed().silent.len(), usize::from(is_silent));
+            assert_eq!(backends.observed(false).silent.len(), usize::from(is_silent));
         }
         assert_eq!(round(backends, &[], false, &[]), [0; 0]);
     }
@@ -148,6 +183,6 @@ mod tests {
         assert!(probed.iter().all(|round| round.len() == PROBES));
         assert_eq!(BTreeSet::from_iter(probed.concat()).len(), 200);
         assert_eq!(round(backends, &[], false, &[100]), [100]);
-        assert_eq!(backends.observed().silent, [(crate::fixture::NETWORK, WorkloadId(100))].into());
+        assert_eq!(backends.observed(false).silent, [(crate::fixture::NETWORK, WorkloadId(100))].into());
     }
 }

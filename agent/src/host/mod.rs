@@ -37,7 +37,6 @@ use tokio::sync::watch;
 use crate::{
     attach::AttachWaiters,
     boot::Boot,
-    floating,
     health::HealthReport,
     kept_logs::KeptLogs,
     network_check::Checks,
@@ -110,8 +109,6 @@ pub enum Error {
     Forget(#[from] store::Error),
     #[error("cannot remove all of shoal's state from this host: {}", .0.join("; "))]
     NotCleared(Vec<String>),
-    #[error("cannot stop all containers: {}", .0.join("; "))]
-    NotStopped(Vec<String>),
 }
 
 /// Handle on a host. Cheap to clone.
@@ -124,6 +121,7 @@ struct Inner {
     kernel: Kernel,
     resolver: Client,
     program: PathBuf,
+    data_dir: PathBuf,
     run_dir: PathBuf,
     access_log_dir: PathBuf,
     tunnel_key: PathBuf,
@@ -163,6 +161,8 @@ struct Inner {
     paths: watch::Sender<HostPaths>,
     /// The assignment of the running agent. It is empty if no agent runs.
     assignment: Mutex<watch::Receiver<Arc<Assignment>>>,
+    /// Its newest assignment, which the network follows. It is ahead of the other one until it is stored.
+    received: Mutex<watch::Receiver<Arc<Assignment>>>,
     networks: Mutex<Option<Box<dyn Networks>>>,
     task_states: Mutex<Option<Box<dyn TaskStates>>>,
 }
@@ -219,6 +219,7 @@ impl Host {
             program: config.program,
             cgroup_parent: config.cgroup_parent,
             proxy_memory_bytes,
+            data_dir: config.data_dir.clone(),
             run_dir: config.run_dir,
             access_log_dir: config.data_dir.join("access"),
             tunnel_key: config.data_dir.join(tunnel_key::FILE),
@@ -242,6 +243,7 @@ impl Host {
             paths: watch::Sender::default(),
             announced: watch::Sender::default(),
             assignment: Mutex::new(watch::channel(Arc::default()).1),
+            received: Mutex::new(watch::channel(Arc::default()).1),
             networks: Mutex::default(),
             task_states: Mutex::default(),
         })))
@@ -267,6 +269,10 @@ impl Host {
         self.0.assignment.lock().borrow().clone()
     }
 
+    pub(crate) fn received(&self) -> Arc<Assignment> {
+        self.0.received.lock().borrow().clone()
+    }
+
     pub(crate) fn assignments(&self) -> watch::Receiver<Arc<Assignment>> {
         self.0.assignment.lock().clone()
     }
@@ -288,9 +294,10 @@ impl Host {
         *self.0.task_states.lock() = Some(Box::new(states));
     }
 
-    /// Uses this assignment from now on. Each agent must call this when it starts.
-    pub(crate) fn follow(&self, assignment: watch::Receiver<Arc<Assignment>>) {
-        *self.0.assignment.lock() = assignment;
+    /// Uses these assignments from now on. Each agent must call this when it starts.
+    pub(crate) fn follow(&self, [stored, received]: [watch::Receiver<Arc<Assignment>>; 2]) {
+        *self.0.assignment.lock() = stored;
+        *self.0.received.lock() = received;
     }
 
     /// The guests to disconnect: their runtimes have released them, but the managers do not know that yet.
@@ -429,20 +436,10 @@ impl Host {
     }
 
     /// Stops all containers, because the host will be switched off. From now on, this process starts none.
-    pub async fn shut_down(&self) -> Result<(), Error> {
+    pub async fn shut_down(&self) -> Result<(), shutdown::Error> {
         self.0.shutdown.begin();
-        // Release the floating addresses first, so that the standbys take over while the containers stop.
-        if let Err(why) = floating::release(&self.0.run_dir, &self.0.kernel).await {
-            tracing::warn!("{why}");
-        }
-        let stop = async {
-            let present = self.assignment();
-            let assignment =
-                if present.node.is_some() { present } else { self.0.store.last().unwrap_or_default().into() };
-            shutdown::stop_all(&self.0.runtime, &assignment).await
-        };
-        let failures = self.0.shutdown.around(self.assignments(), stop).await;
-        if failures.is_empty() { Ok(()) } else { Err(Error::NotStopped(failures)) }
+        shutdown::release_floating(&self.0.run_dir, &self.0.kernel).await;
+        self.0.shutdown.around(self.assignments(), shutdown::stop_all(&self.0.data_dir, &self.0.run_dir)).await
     }
 
     pub fn shuts_down(&self) -> bool {

@@ -31,10 +31,11 @@ pub(crate) async fn run(
         for (knock, is_answered) in knocks.iter().zip(join_all(Vec::from_iter(probes)).await) {
             backends.note(*knock, is_answered);
         }
-        let Observed { silent, dark, .. } = backends.observed();
+        let Observed { silent, dark, dead, reached, .. } = backends.observed(is_alone);
         host.observed().send_if_modified(|known| {
-            let is_news = (&known.silent, &known.dark) != (&silent, &dark);
-            (known.silent, known.dark) = (silent, dark);
+            let is_news =
+                (&known.silent, &known.dark, &known.dead, &known.reached) != (&silent, &dark, &dead, &reached);
+            (known.silent, known.dark, known.dead, known.reached) = (silent, dark, dead, reached);
             is_news
         });
         if knocks.is_empty() {

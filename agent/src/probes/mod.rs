@@ -35,11 +35,11 @@ pub(crate) fn namespace(host: &Host, workload: Option<WorkloadId>) -> Result<Net
 
 /// The assignment with the tasks that other hosts have announced without a manager. Nothing else would notice their end.
 fn announced(host: &Host) -> Arc<Assignment> {
-    let (mut assignment, serving) = (host.assignment(), host.observed().borrow().serving.clone());
+    let (mut assignment, serving) = (host.received(), host.observed().borrow().serving.clone());
     if !serving.is_empty() {
         // The hosts that the managers blame stay in it, or their witnesses would withdraw their reports.
         Arc::make_mut(&mut assignment).node.iter_mut().for_each(|node| node.cut_off.clear());
-        correct(&mut assignment, &Observed { serving, ..Observed::default() });
+        correct(&mut assignment, &Observed { serving, is_alone: true, ..Observed::default() });
     }
     assignment
 }

@@ -1,9 +1,8 @@
-//! The stream of assignments: what the host asks for, and how it takes and stores what arrives.
+//! The stream of assignments: what the host asks for, and how it takes what arrives.
 
 use shoal_common::{
     Generation, NodeId,
     assignment::{Assignment, AssignmentDelta, NodeAssignment},
-    chain,
     container::Wanted,
     finding::Code,
     node::NodeDescription,
@@ -18,7 +17,7 @@ use std::{collections::BTreeMap, net::SocketAddr, sync::Arc};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use super::{End, Session, SessionState, arrivals::Arrivals, merge::merged, stall::Stall};
+use super::{End, Session, SessionState, arrivals::Arrivals, merge::merged, stall::Stall, storing::Change};
 use crate::{
     network::progress::{LinkFacts, Reached},
     surroundings::Surroundings,
@@ -26,12 +25,12 @@ use crate::{
 
 impl Session {
     /// Receives assignments until the stream fails. Sets `owed` to the newest generation that the manager wants
-    /// acknowledged.
+    /// acknowledged, and `first` to the first one.
     pub(super) async fn assignments(
         &self,
         manager: (NodeId, SocketAddr),
         mut client: DispatcherClient<Channel>,
-        owed: watch::Sender<Generation>,
+        (owed, first): (watch::Sender<Generation>, watch::Sender<Option<Generation>>),
         arrivals: &watch::Sender<Arrivals>,
         stall: &mut Stall,
     ) -> End {
@@ -56,7 +55,7 @@ impl Session {
             unreached_only,
             ..self.description.clone()
         };
-        let held = pb::Assignment::from(Assignment::clone(&self.assignment.borrow().clone()));
+        let held = pb::Assignment::from(Assignment::clone(&self.newest()));
         let request = pb::AssignmentsRequest {
             description: Some(description.into()),
             have_generation: held.generation,
@@ -97,21 +96,35 @@ impl Session {
             };
             self.managers.forget_announced(manager);
             if acknowledge {
-                owed.send_replace(self.assignment.borrow().generation);
+                owed.send_replace(self.newest().generation);
             }
+            first.send_if_modified(|first| first.is_none() && first.replace(self.newest().generation).is_none());
+        }
+    }
+
+    /// Counts the session as connected once the containers follow its first assignment. Never returns.
+    pub(super) async fn note_connected(&self, mut first: watch::Receiver<Option<Generation>>) -> End {
+        let first = first.wait_for(Option::is_some).await.ok().and_then(|first| *first);
+        let is_stored = |it: &Arc<Assignment>| it.node.is_some() && first.is_some_and(|first| it.generation >= first);
+        if self.assignment.subscribe().wait_for(is_stored).await.is_ok() {
             self.host.standing().set_unconnected(None);
             self.session_state.send_if_modified(|session_state| {
                 let now = SessionState { connected: true, removed: false, ..*session_state };
                 std::mem::replace(session_state, now) != now
             });
         }
+        std::future::pending().await
     }
 
-    /// Applies a message to the assignment, stores the result, and publishes it. Returns whether the manager wants an
+    pub(super) fn newest(&self) -> Arc<Assignment> {
+        self.received.borrow().clone()
+    }
+
+    /// Applies a message to the newest assignment. Returns whether the manager wants an
     /// acknowledgement.
     async fn take(&self, message: pb::AssignmentsReply) -> Result<bool, String> {
         let kind = message.kind.ok_or("it sent an empty assignment")?;
-        let (before, whole) = (self.assignment.borrow().clone(), matches!(kind, Kind::Complete(_)));
+        let (before, whole) = (self.newest(), matches!(kind, Kind::Complete(_)));
         let (held, is_removed) =
             (Arc::clone(&before), self.session_state.borrow().removed || self.host.standing().copied_in().is_some());
         // Merging a large assignment takes long, and would delay the heartbeats that this task sends.
@@ -123,30 +136,16 @@ impl Session {
         for (task, row) in &delta.tasks.upsert {
             tracing::debug!(index = next.generation.0, %task, name = row.name, desired = ?row.desired, "assigned");
         }
-        self.reports.compare_health(&next, delta.tasks.upsert.keys().copied());
-        let next = Arc::new(next);
-        // Store a higher generation even if nothing else has changed: it shows how far the managers' log has come.
-        if next.generation > before.generation || !delta.changes_nothing(&before) {
-            self.remember(next.clone(), delta).await?;
-        }
-        if whole {
-            self.reports.compare(&next);
-        }
-        self.node.send_if_modified(|node| {
-            let news = *node != next.node;
-            node.clone_from(&next.node);
-            news
-        });
         self.host.standing().set_copied_in(None);
-        self.credentials.introduce(|it| (it.copied_in, it.position) = (None, next.position()));
-        self.assignment.send_replace(next);
+        self.credentials.introduce(|it| it.copied_in = None);
+        self.receive(Change { before, next: Arc::new(next), delta, is_whole: whole, is_own: false });
         Ok(message.acknowledge)
     }
 
     /// Empties the assignment of a host that was removed. The cluster runs its tasks elsewhere, so they would run
     /// twice.
     pub(super) async fn drop_assignment(&self) {
-        let present = self.assignment.borrow().clone();
+        let present = self.newest();
         let node = present.node.clone().map(|node| NodeAssignment { floating: BTreeMap::new(), proxy: None, ..node });
         let empty = Assignment { generation: present.generation, node, ..Assignment::default() };
         self.override_assignment(empty).await;
@@ -156,7 +155,7 @@ impl Session {
     pub(super) async fn stand_down(&self, boot: u64) {
         self.host.standing().set_copied_in(Some(boot));
         self.credentials.introduce(|it| it.copied_in = Some(boot));
-        let mut stopped = Assignment::clone(&self.assignment.borrow());
+        let mut stopped = Assignment::clone(&self.newest());
         stopped.tasks.values_mut().for_each(|task| Arc::make_mut(task).desired = DesiredState::Shutdown);
         for container in stopped.containers.values_mut().filter(|it| it.wanted == Wanted::Running) {
             Arc::make_mut(container).wanted = Wanted::Stopped;
@@ -171,29 +170,12 @@ impl Session {
 
     /// Follows an assignment that no manager has sent. It has the generation of the present one.
     async fn override_assignment(&self, next: Assignment) {
-        let (present, next) = (self.assignment.borrow().clone(), Arc::new(next));
-        if next == present {
+        let (before, next) = (self.newest(), Arc::new(next));
+        if next == before {
             return;
         }
-        if let Err(error) = self.remember(next.clone(), AssignmentDelta::between(&present, &next)).await {
-            tracing::error!(
-                error,
-                "cannot store that this host has to stop its tasks; after a restart it would run them again"
-            );
-        }
-        self.assignment.send_replace(next);
-    }
-
-    /// Stores an assignment before the host acts on it. Otherwise a restarted host would accept an older one from a
-    /// manager that lags. A full disk is no error.
-    async fn remember(&self, assignment: Arc<Assignment>, delta: AssignmentDelta) -> Result<(), String> {
-        let store = self.store.clone();
-        match tokio::task::spawn_blocking(move || store.store(&assignment, &delta)).await {
-            Ok(Ok(())) => Ok(()),
-            Ok(Err(error)) => {
-                Err(format!("cannot store its assignment, so this host does not act on it: {}", chain(&error)))
-            }
-            Err(error) => Err(format!("cannot store its assignment, so this host does not act on it: {error}")),
-        }
+        let delta = AssignmentDelta::between(&before, &next);
+        self.receive(Change { before, next: Arc::clone(&next), delta, is_whole: false, is_own: true });
+        drop(self.assignment.subscribe().wait_for(|stored| Arc::ptr_eq(stored, &next)).await);
     }
 }

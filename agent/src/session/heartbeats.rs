@@ -26,9 +26,10 @@ impl Session {
             let health_report = sent.next(&self.host, self.credentials.current().expires);
             let empty_snapshots = health_report.as_ref().map(|it| it.empty_snapshots.clone());
             let request = {
-                let converged = self.converged.borrow();
+                // After a restart, the host would go back to what it has stored.
+                let (stored, converged) = (self.assignment.borrow().generation, self.converged.borrow());
                 pb::HeartbeatRequest {
-                    applied_generation: self.proxy.borrow().limit(converged.seen).0,
+                    applied_generation: self.proxy.borrow().limit(converged.seen).min(stored).0,
                     failed_operations: converged.failed_operations,
                     checkup: health_report,
                 }
@@ -54,7 +55,7 @@ impl Session {
                     self.host.standing().set_copies(reply.copies);
                     tempo.follow(Duration::from_millis(reply.period_ms));
                     let is_missing =
-                        reply.has_no_stream || Generation(reply.sent_generation) > self.assignment.borrow().generation;
+                        reply.has_no_stream || Generation(reply.sent_generation) > self.newest().generation;
                     if arrivals.send_if_modified(|it| it.is_overdue(is_missing, tempo.period(), Instant::now())) {
                         return End::Lost("the assignments that it sends do not arrive".to_owned());
                     }
@@ -66,6 +67,7 @@ impl Session {
                 match owed {
                     Ok(owed) => {
                         drop(self.converged.clone().wait_for(|converged| converged.seen >= owed).await);
+                        drop(self.assignment.subscribe().wait_for(|stored| stored.generation >= owed).await);
                         drop(self.proxy.clone().wait_for(|proxy| proxy.limit(owed) == owed).await);
                     }
                     // The stream of assignments has ended, and so does the session.

@@ -13,6 +13,7 @@ mod merge;
 mod removal;
 pub(crate) mod report;
 pub(crate) mod stall;
+mod storing;
 
 use rand::seq::SliceRandom;
 use shoal_common::{
@@ -90,7 +91,11 @@ pub(crate) struct Session {
     pub(crate) surroundings: watch::Receiver<Surroundings>,
     pub(crate) managers: Managers,
     pub(crate) store: AssignmentStore,
+    /// The newest assignment that is stored.
     pub(crate) assignment: watch::Sender<Arc<Assignment>>,
+    /// The newest assignment.
+    pub(crate) received: watch::Sender<Arc<Assignment>>,
+    pub(crate) unstored: watch::Sender<Option<Arc<storing::Change>>>,
     pub(crate) node: watch::Sender<Option<NodeAssignment>>,
     pub(crate) session_state: watch::Sender<SessionState>,
     /// Why the last session ended, or the last attempt failed.
@@ -155,6 +160,7 @@ impl Session {
         let has_other_history = AtomicBool::new(false);
         tokio::select! {
             () = self.rounds(&has_other_history, shutdown) => {}
+            () = self.store_changes() => {}
             () = self.notice_when_alone(&has_other_history) => {}
             () = flows::run(&self.host, self.assignment.subscribe(), self.manager.subscribe()) => {}
         }
@@ -322,12 +328,14 @@ impl Session {
             };
             self.host.standing().set_manager(node, addr);
             has_calls.send_replace(true);
+            let (first, has_first) = watch::channel(None);
             let assignments = async {
                 self.first_reports().await;
-                self.assignments((node, addr), client.clone(), owed, &arrivals, stall).await
+                self.assignments((node, addr), client.clone(), (owed, first), &arrivals, stall).await
             };
             tokio::select! {
                 end = assignments => end,
+                end = self.note_connected(has_first) => end,
                 end = self.confirm_departures(client.clone()) => end,
                 end = self.report(client.clone()) => end,
                 end = self.lines((node, addr), channel) => end,

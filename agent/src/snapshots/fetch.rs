@@ -88,5 +88,6 @@ async fn make_room(
         return Ok(());
     }
     // restic does not know how much of the files is holes. So the fetch is tried if their content fits.
-    need(runtime, repository.least_bytes(snapshot).await.map_err(|error| error.to_string())?.unwrap_or(bytes))
+    let least = repository.least_bytes(snapshot).await.map_err(|error| error.to_string())?;
+    need(runtime, least.unwrap_or(bytes)).map_err(|why| format!("{why}; '--to HOST' restores on another host"))
 }

@@ -35,6 +35,8 @@ use rows::Rows;
 
 /// A disk counts as hung while one write takes longer than this.
 const HUNG_AFTER: Duration = Duration::from_secs(10);
+/// A single failure of a write says little.
+const REFUSED_AFTER: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -85,6 +87,8 @@ struct Problems {
     failure: Option<String>,
     /// When the write began that is under way.
     writing_since: Option<Instant>,
+    /// Since when each write has failed, and why.
+    refused: Option<(Instant, String)>,
 }
 
 impl AssignmentStore {
@@ -151,12 +155,7 @@ impl AssignmentStore {
         Assignment { generation: disk.stored, ..Assignment::default() }
     }
 
-    /// The stored assignment, for a process without an agent. It may be out of date, so no container may be started from it.
-    pub(crate) fn last(&self) -> Option<Assignment> {
-        self.rows_dir().exists().then(|| self.read().ok()?.1).flatten()
-    }
-
-    /// Like [`Self::last`], while a daemon may have the database locked. It reads a copy. Blocks.
+    /// The stored assignment, for a process without an agent. A daemon may have the database locked, so it reads a copy. Blocks.
     pub(crate) fn peek(&self) -> Result<Option<Assignment>, Error> {
         let (dir, mut cp) = (self.rows_dir(), Command::new("cp"));
         let failed = |source| Error::Write { path: self.0.dir.clone(), source };
@@ -178,7 +177,11 @@ impl AssignmentStore {
         }
         self.problems().writing_since = Some(Instant::now());
         let stored = self.store_rows_and_mark(&mut disk, now, delta);
-        self.problems().writing_since = None;
+        let mut problems = self.problems();
+        problems.writing_since = None;
+        // The first reason stays, because each change of a condition costs an entry of the Raft log.
+        let first = problems.refused.take();
+        problems.refused = stored.as_ref().err().map(|error| first.unwrap_or_else(|| (Instant::now(), chain(error))));
         stored
     }
 
@@ -187,8 +190,13 @@ impl AssignmentStore {
         tempfile::tempfile_in(&self.0.dir)?.write_all(&vec![1; bytes])
     }
 
-    pub(crate) fn is_hung(&self) -> bool {
-        self.problems().writing_since.is_some_and(|since| since.elapsed() > HUNG_AFTER)
+    /// Why no assignment is stored, if that has lasted for a while.
+    pub(crate) fn stall(&self) -> Option<String> {
+        let problems = self.problems();
+        let is_hung = problems.writing_since.is_some_and(|since| since.elapsed() > HUNG_AFTER);
+        let refused = problems.refused.as_ref().filter(|(since, _)| since.elapsed() > REFUSED_AFTER);
+        let refused = refused.map(|(_, why)| format!("it cannot store its assignment: {why}"));
+        refused.or_else(|| is_hung.then(|| "the disk of its data directory does not answer".to_owned()))
     }
 
     fn store_rows_and_mark(&self, disk: &mut Disk, now: &Assignment, delta: &AssignmentDelta) -> Result<(), Error> {

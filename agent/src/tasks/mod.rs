@@ -198,12 +198,7 @@ impl Tasks {
             };
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                changed = self.assignment.changed() => {
-                    if changed.is_err() { return }
-                    // Update the resolver first, so that the name of a removed task is gone at once.
-                    let assignment = self.assignment.borrow_and_update().clone();
-                    self.names.set_assignment(&assignment);
-                }
+                changed = self.assignment.changed() => if changed.is_err() { return },
                 changed = containers.changed() => if changed.is_err() { return },
                 changed = self.converged.changed() => if changed.is_err() { return },
                 Ok(()) = self.session_state.changed() => {}

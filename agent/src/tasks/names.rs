@@ -1,8 +1,8 @@
 //! Keeps the resolver up to date: which containers it serves, and what it answers.
 
-use shoal_common::{WorkloadId, assignment::Assignment, chain};
+use shoal_common::{WorkloadId, chain};
 use shoal_dns::Scope;
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 use tokio::sync::watch;
 
 use crate::resolver::{Client, Error, ListenAddress};
@@ -44,11 +44,6 @@ impl Names {
     /// Keeps the resolver running and up to date. Never ends by itself.
     pub(super) async fn run(self) {
         tokio::join!(self.resolver.run(), self.keep());
-    }
-
-    /// Sets the assignment that DNS queries are answered from.
-    pub(super) fn set_assignment(&self, assignment: &Arc<Assignment>) {
-        self.resolver.set_assignment(Arc::clone(assignment));
     }
 
     pub(super) async fn host_resolv_conf(&self) -> Option<String> {

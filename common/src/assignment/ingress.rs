@@ -102,6 +102,9 @@ pub struct IngressHost {
     pub v6: Option<Ipv6Addr>,
     /// How many tasks serve there.
     pub tasks: u32,
+    /// Whether the managers do not know what has become of its tasks. It is listed for the case that it returns while they are away.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_silent: bool,
     /// How the routing mesh reaches the host. `None`: it has no node index, so it is reached at the published port
     /// itself.
     #[serde(rename = "relayed", default, skip_serializing_if = "Option::is_none")]

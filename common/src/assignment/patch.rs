@@ -94,7 +94,7 @@ mod tests {
             serves: true,
         };
         let routes = vec![("a.test:80".parse().expect("a route"), nodes.clone().map(backend).collect())];
-        let host = IngressHost { v4: None, v6: None, tasks: 1, mesh: None };
+        let host = IngressHost { v4: None, v6: None, tasks: 1, is_silent: false, mesh: None };
         IngressAssignment {
             hosts: nodes.clone().map(|n| (NodeId(n.into()), host)).collect(),
             own: nodes.map(|n| [192, 0, 2, n].into()).collect(),

@@ -13,7 +13,7 @@ use shoal_common::{
     },
     task::{DesiredState, TaskState},
 };
-use shoal_state::{Node, Service, State, Table, Task};
+use shoal_state::{Census, Node, Service, State, Table, Task};
 
 /// The resources that tasks use on one node. Sums wrap, so that removing a task always undoes adding it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -101,6 +101,11 @@ impl<'a> TaskView<'a> {
         Self { task, node, lost: gone && !silent && !task.status.state.is_terminal(), silent }
     }
 
+    /// See [`State::stalled_node`].
+    pub(crate) fn stalled_node(&self, state: &'a State) -> Option<&'a Node> {
+        self.node.filter(|node| state.is_stalled(node)).and_then(|_| state.stalled_node(self.task))
+    }
+
     /// Whether the task is known to run, and is meant to.
     pub(crate) fn serves(&self) -> bool {
         self.is_live() && self.is_running() && !self.silent
@@ -171,7 +176,7 @@ pub(crate) struct Board<'a> {
     promises: BTreeMap<NodeId, Vec<Promise>>,
     /// How many tasks of each service the present decision has placed or prepared on each node.
     placed: BTreeMap<(ServiceId, NodeId), u32>,
-    are_most_silent: OnceCell<bool>,
+    census: OnceCell<Census>,
     /// See [`Board::take_capacity_changed`].
     capacity_changed: bool,
 }
@@ -182,8 +187,8 @@ impl<'a> Board<'a> {
     }
 
     pub(crate) fn of(state: &'a State) -> Self {
-        let (loads, added, promises, placed, are_most_silent) = Default::default();
-        let mut board = Self { state, loads, added, promises, placed, are_most_silent, capacity_changed: false };
+        let (loads, added, promises, placed, census) = Default::default();
+        let mut board = Self { state, loads, added, promises, placed, census, capacity_changed: false };
         for ((service, _), next) in state.preparations.iter() {
             let Some((service, task)) = state.services.get(service).zip(state.tasks.get(&next.old)) else { continue };
             let spec = service.spec_at(next.spec_version);
@@ -206,9 +211,9 @@ impl<'a> Board<'a> {
         self.placed.get(&(service, node)).copied().unwrap_or(0)
     }
 
-    /// See [`State::are_most_silent`].
-    pub(crate) fn are_most_silent(&self) -> bool {
-        *self.are_most_silent.get_or_init(|| self.state.are_most_silent())
+    /// See [`Census::are_most_silent_with`].
+    pub(crate) fn are_most_silent_with(&self, node: &Node) -> bool {
+        self.census.get_or_init(|| self.state.census()).are_most_silent_with(node)
     }
 
     /// What the node has promised to other tasks than the replacement of `old`.
@@ -236,8 +241,8 @@ impl<'a> Board<'a> {
     pub(crate) fn with_more<'s>(&self, node: NodeId, specs: impl Iterator<Item = &'s ServiceSpec>) -> Self {
         let promises = BTreeMap::from_iter(self.promises.get(&node).map(|promises| (node, promises.clone())));
         let (state, loads, added) = (self.state, self.loads.clone(), self.added.clone());
-        let (placed, are_most_silent) = Default::default();
-        let mut board = Self { state, loads, added, promises, placed, are_most_silent, capacity_changed: false };
+        let (placed, census) = Default::default();
+        let mut board = Self { state, loads, added, promises, placed, census, capacity_changed: false };
         specs.for_each(|spec| board.promise(node, spec, None));
         board
     }

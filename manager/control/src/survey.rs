@@ -17,7 +17,7 @@ use shoal_common::{
     task::TaskState,
 };
 use shoal_state::{
-    State, Task, TaskChange,
+    Node, State, Task, TaskChange,
     table::{key, sides},
 };
 
@@ -55,8 +55,8 @@ pub struct Survey {
     steady: BTreeSet<ServiceId>,
     /// Services that wait for others of their stack.
     awaiting: BTreeSet<ServiceId>,
-    /// Nodes whose overlays are broken. Whether a task leaves one depends on the other tasks there.
-    unreached: BTreeSet<NodeId>,
+    /// Nodes that are stalled, or whose overlays are broken. Whether a task leaves one depends on other tasks and hosts.
+    faulty: BTreeSet<NodeId>,
     /// When a task that is tied to a drained node ends depends on the other tasks there too.
     drained: BTreeSet<NodeId>,
     delays: Delays,
@@ -230,7 +230,7 @@ impl Survey {
             }
         }
         capacity_changed |= self.follow_nodes(&before, state);
-        self.dirty.extend(self.unreached.iter().flat_map(|node| state.tasks_of_node(*node)).map(|task| task.service));
+        self.dirty.extend(self.faulty.iter().flat_map(|node| state.tasks_of_node(*node)).map(|task| task.service));
         for node in self.drained.iter().filter_map(|id| state.nodes.get(id)) {
             let live = state.tasks_of_node(node.id).filter(|task| task.is_live());
             self.dirty.extend(live.filter(|task| drain::may_end_last(state, node, task)).map(|task| task.service));
@@ -261,7 +261,8 @@ impl Survey {
         }
         self.known_by_all = state.known_by_all();
         for id in &changed {
-            put(&mut self.unreached, *id, state.nodes.get(id).is_some_and(|node| node.data_path.is_broken()));
+            let is_faulty = |node: &Node| node.data_path.is_broken() || state.is_stalled(node);
+            put(&mut self.faulty, *id, state.nodes.get(id).is_some_and(is_faulty));
             put(
                 &mut self.drained,
                 *id,

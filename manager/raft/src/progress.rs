@@ -52,18 +52,17 @@ impl Progress {
         self.0.lock()
     }
 
-    /// Must be called several times per second. A leader judges the other members, and any other member judges itself.
+    /// Must be called several times per second. Only a leader judges: a member that gets no entries does not learn that it lacks some.
     pub(crate) fn observe(&self, metrics: &Metrics, is_full: bool, now: Instant) {
         let (mut it, leads) = (self.lock(), metrics.state == ServerState::Leader);
         let role = (metrics.current_term, leads);
         if it.role != role {
             *it = Observed { role, is_stalled: it.is_stalled, ..Observed::default() };
         }
-        let committed = length(metrics.local_committed);
         if !leads {
-            it.compare(length(metrics.cluster_committed), [(metrics.id, committed)].into_iter(), now);
             return;
         }
+        let committed = length(metrics.local_committed);
         let logged = metrics.last_log_index.map_or(0, |index| index + 1);
         let others = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id);
         it.compare(logged, others.map(|(id, held)| (*id, length(*held))), now);
@@ -163,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_and_its_follower_agree_on_when_the_follower_stays_behind() {
+    fn a_follower_stays_behind_if_it_lacks_an_old_entry_for_long() {
         let cases: [(&str, Curve, Curve, _); 4] = [
             ("it follows 2 s late", |s| 1000 * (s + 2), |s| 1000 * s, 0..0),
             ("it catches up soon", |_| 8, |s| s.min(8), 0..0),
@@ -171,15 +170,9 @@ mod tests {
             ("it lacks one entry for ever", |_| 8, |_| 7, 10..30),
         ];
         for (case, whole, held, expected) in cases {
-            let follower = |s| {
-                let mut metrics = Metrics::new_initial(2);
-                (metrics.cluster_committed, metrics.local_committed) = (id(whole(s)), id(held(s)));
-                metrics
-            };
             let is_named = |it: &Progress| it.staying_behind().into_keys().eq([NodeId(2)]);
             let expected = Vec::from_iter(expected);
             assert_eq!(seconds(|s| leader(whole(s), whole(s), held(s)), is_named), expected, "{case}");
-            assert_eq!(seconds(follower, is_named), expected, "{case}");
         }
     }
 

@@ -79,10 +79,6 @@ impl Heartbeats {
 
     pub(super) fn alive(&self, manager: &Manager, node: NodeId) -> Result<(), Status> {
         self.heard.tell(node);
-        // The host would get old assignments here, and no leases.
-        if manager.consensus.stays_behind() {
-            return Err(Status::unavailable("this manager stays behind the leader"));
-        }
         let nodes = manager.consensus.state().borrow().nodes.len();
         if !self.heard.is_stuck(nodes) {
             return Ok(());
@@ -90,7 +86,7 @@ impl Heartbeats {
         let leader = manager.consensus.leadership().borrow().leader;
         Err(Status::unavailable(match leader {
             Some(leader) if leader == manager.node => "no majority of the managers answers this one".to_owned(),
-            Some(leader) => format!("this manager cannot reach the leader, {leader}"),
+            Some(leader) => format!("this manager cannot reach the leader, {leader}, or stays behind it"),
             None => "this manager knows no leader".to_owned(),
         }))
     }

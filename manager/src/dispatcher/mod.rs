@@ -270,6 +270,10 @@ impl Dispatcher for Dispatch {
         if !manager.consensus.state().borrow().is_manager(sender) {
             return Err(Status::permission_denied(format!("{sender} is not a manager any more")));
         }
+        // Its hosts would get old assignments, and no leases. It sends them away when it cannot pass their heartbeats on.
+        if manager.consensus.stays_behind(sender) {
+            return Err(Status::unavailable(format!("{sender} stays behind the leader")));
+        }
         let pb::RelayHeartbeatsRequest { nodes, is_behind, sent } = request.into_inner();
         self.heard.backlog().report(sender, sent.map(LogIndex));
         self.heard.relay(sender, nodes.into_iter().map(NodeId), is_behind);

@@ -25,6 +25,7 @@ use std::{
 };
 
 use crate::{
+    command::Contact,
     migration,
     state::{Container, Guest, Network, Node, Service, State, Task},
 };
@@ -324,19 +325,23 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
     row.encrypted = encrypts_mesh(state, service.spec.networks.iter().map(|attachment| attachment.network));
     for task in state.tasks_of_service(service.id) {
         let last_resort = task.node.filter(|_| state.is_last_resort(task)).map(|node| (node, true));
-        let Some((node, serves)) = last_resort.or_else(|| task.ingress_backend()) else { continue };
+        let Some((node, serves)) = last_resort.or_else(|| task.ingress_backend(state.level)) else { continue };
         let Some(node) = state.nodes.get(&node) else { continue };
+        let is_unknown = task.contact == Contact::Unknown;
         let host = row.hosts.entry(node.id).or_insert_with(|| {
             row.own.extend(own_addresses(node));
-            ingress_host(state, node)
+            IngressHost { is_silent: true, ..ingress_host(state, node) }
         });
+        host.is_silent &= is_unknown;
         host.tasks += u32::from(serves);
         if let Some(former) = row.former.get_mut(&task.spec_version).filter(|_| serves) {
             *former.tasks.entry(node.id).or_default() += 1;
         }
         // Check the task's own networks too: it may belong to an earlier version of the service, which had other networks.
         row.encrypted |= encrypts_mesh(state, task.endpoints.iter().map(|endpoint| endpoint.network));
-        if let Some(backend) = host.mesh.as_mut().filter(|_| serves || task.may_recover || task.is_restart) {
+        if let Some(backend) =
+            host.mesh.as_mut().filter(|_| serves || is_unknown || task.may_recover || task.is_restart)
+        {
             let way = |has_family: fn(&Endpoint) -> bool| {
                 state.port_way(task.endpoints.iter().filter(|it| has_family(it)).map(|it| it.network))
             };
@@ -350,7 +355,7 @@ pub(crate) fn ingress(state: &State, service: &Service) -> IngressAssignment {
 
 fn routes(state: &State, service: &Service) -> Option<RoutesAssignment> {
     let backend = |task: &Task, route| {
-        let ((node, serves), route) = (task.ingress_backend()?, service.route_for(task, route));
+        let ((node, serves), route) = (task.ingress_backend(state.level)?, service.route_for(task, route));
         let port = *task.route_ports.get(&route.port?)?;
         Some(RouteBackend { slot: task.slot, node, port, is_h2c: route.is_h2c, serves })
     };
@@ -397,6 +402,7 @@ pub(crate) fn ingress_host(state: &State, node: &Node) -> IngressHost {
         v4: addresses.iter().find_map(|ip| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None }),
         v6: addresses.iter().find_map(|ip| if let IpAddr::V6(ip) = ip { Some(*ip) } else { None }),
         tasks: 0,
+        is_silent: false,
         mesh: mesh_peer(state, node).map(|to| MeshBackend { to, has_v4: false, has_v6: false }),
     }
 }

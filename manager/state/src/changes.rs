@@ -332,8 +332,9 @@ impl State {
         }
         stale.endpoints.extend(both(sides).flat_map(|task| task.endpoints.iter().map(|e| (e.network, task.id))));
         stale.services.extend(both(sides).map(|task| task.service));
-        let [was, is] = sides
-            .map(|task| task.and_then(|task| Some((task.ingress_backend()?, &task.route_ports, task.may_recover))));
+        let [was, is] = sides.map(|task| {
+            task.and_then(|it| Some((it.ingress_backend(self.level)?, &it.route_ports, it.may_recover, it.contact)))
+        });
         if was != is {
             let publishes = |id: &ServiceId| self.publishing.contains(id) || before.publishing.contains(id);
             stale.ingress.extend(both(sides).map(|task| task.service).filter(publishes));

@@ -43,6 +43,7 @@ pub use ipam::lan::{Holder, Lan};
 pub use raise::first_level::FirstState;
 pub use reply::{Did, Outcome, Rejection, Reply, StackChange};
 pub use rights::{HiddenNames, Object, Rights};
+pub use state::Census;
 pub use state::takeover::{path_after_rename, written_by_both};
 pub use state::{
     Attempt, Attempts, Claim, Cluster, Container, Data, DataPath, Database, Domain, Event, File, FileVersion, Floating,

@@ -96,6 +96,7 @@ pub(crate) use reservation::SlotKey;
 pub use reservation::{Reservation, Reservations, Unconfirmed};
 pub use route::{Attempts, Domain, Proxy};
 pub use service::{Earlier, Former, PendingRoutes, Run, Service, ServiceKey, UpdateStatus, Vip};
+pub use silence::Census;
 pub(crate) use silence::lease_of;
 pub use snapshot::{
     Attempt, Order, Replaced, Repository, RestoreRequest, Restored, Saved, Setup, SlotSnapshots, Snapshots, Undo,

@@ -20,6 +20,7 @@ pub(super) fn ingress_host(h: pb::IngressHost) -> Result<(NodeId, IngressHost), 
         v4: read_unless_empty("v4", &h.v4, AN_IPV4_ADDRESS)?,
         v6: read_unless_empty("v6", &h.v6, AN_IPV6_ADDRESS)?,
         tasks: h.tasks,
+        is_silent: h.is_silent,
         mesh: h.seated.map(mesh_peer).transpose()?.map(|(_, to)| MeshBackend {
             to,
             has_v4: h.has_v4,
@@ -39,6 +40,7 @@ pub(super) fn ingress_host_entry((node, h): (NodeId, IngressHost)) -> pb::Ingres
         has_v4: h.mesh.is_some_and(|backend| backend.has_v4),
         has_v6: h.mesh.is_some_and(|backend| backend.has_v6),
         is_entry: false,
+        is_silent: h.is_silent,
     }
 }
 

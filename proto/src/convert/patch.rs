@@ -99,7 +99,7 @@ mod tests {
             tunnel: Some(TunnelPeer { key: PublicKey([key; 32]), is_behind_nat: false }),
         };
         let mesh = Some(MeshBackend { to: peer(1), has_v4: true, has_v6: false });
-        let hosts = [(NodeId(7), IngressHost { v4: None, v6: None, tasks: 1, mesh })].into();
+        let hosts = [(NodeId(7), IngressHost { v4: None, v6: None, tasks: 1, is_silent: false, mesh })].into();
         let patch = IngressPatch {
             hosts,
             hosts_gone: Default::default(),

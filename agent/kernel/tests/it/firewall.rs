@@ -40,7 +40,7 @@ fn cluster() -> Cluster {
         .run_at(41, &[BLUE], &[tcp(9080)])
         .with(11, 1, CLIENT, &[BLUE]);
     let ports = vec![IngressPort { port: 8090, target: PORT, protocol: Protocol::Tcp, binding: None }];
-    let hosts = [(NodeId(2), IngressHost { v4: Some(THERE), v6: None, tasks: 1, mesh: None })].into();
+    let hosts = [(NodeId(2), IngressHost { v4: Some(THERE), v6: None, tasks: 1, is_silent: false, mesh: None })].into();
     cluster.ingress.insert(
         WEB,
         IngressAssignment {

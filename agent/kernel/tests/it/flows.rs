@@ -50,7 +50,7 @@ fn published(mut cluster: Cluster, hosts: &[u64]) -> Cluster {
     let ports = vec![IngressPort { port: PUBLISHED, target: PORT, protocol: Protocol::Tcp, binding: None }];
     let host = |node: &u64| {
         let v4 = Some(Ipv4Addr::new(192, 0, 2, u8::try_from(*node).unwrap()));
-        (NodeId(*node), IngressHost { v4, v6: None, tasks: 1, mesh: None })
+        (NodeId(*node), IngressHost { v4, v6: None, tasks: 1, is_silent: false, mesh: None })
     };
     let hosts = hosts.iter().map(host).collect();
     cluster.ingress.insert(

@@ -187,7 +187,8 @@ async fn a_host_of_an_ipv4_cluster_forwards_no_ipv6_for_a_published_port() {
     let [a, _b] = pair();
     let mut cluster = Cluster::default();
     let ports = vec![IngressPort { port: 8090, target: PORT, protocol: Protocol::Tcp, binding: None }];
-    let other = IngressHost { v4: THERE[0].parse().ok(), v6: THERE[1].parse().ok(), tasks: 1, mesh: None };
+    let other =
+        IngressHost { v4: THERE[0].parse().ok(), v6: THERE[1].parse().ok(), tasks: 1, is_silent: false, mesh: None };
     cluster.ingress.insert(
         crate::fixture::cluster::WEB,
         IngressAssignment {

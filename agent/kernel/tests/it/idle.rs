@@ -38,7 +38,7 @@ fn ingress(mut cluster: Cluster, port: u16, hosts: &[(u64, Ipv4Addr)]) -> Cluste
     let ports = vec![IngressPort { port, target: PORT, protocol: Protocol::Tcp, binding: None }];
     let hosts = hosts
         .iter()
-        .map(|(n, ip)| (NodeId(*n), IngressHost { v4: Some(*ip), v6: None, tasks: 1, mesh: None }))
+        .map(|(n, ip)| (NodeId(*n), IngressHost { v4: Some(*ip), v6: None, tasks: 1, is_silent: false, mesh: None }))
         .collect();
     cluster.ingress.insert(
         WEB,

@@ -2,7 +2,7 @@
 
 use shoal_common::{LinkName, MacAddr, Vtep};
 
-use super::{Action, Addresses, Chain, End, Hook, Interface, Ip, Match, Rule, Table, at, guard, rule};
+use super::{Action, Addresses, Chain, End, Hook, Interface, Ip, Match, Protocol, Rule, Table, at, guard, rule};
 use crate::{
     mesh, names,
     routing::{ARRIVES, RETURNS},
@@ -41,14 +41,24 @@ pub(super) fn returns() -> [Chain; 4] {
         Ip::BOTH.map(|ip| rule([&of(ip), only].concat(), action.clone())).to_vec()
     };
     let answers = || both(End::Server, &[], Action::Mark(RETURNS));
+    // The kernel itself answers the probes of other hosts, so a dead daemon is not taken for a dead host.
+    let probe =
+        |ip| [Match::In(link()), Match::ToNet(mesh::block(ip, false)), Match::Port(Protocol::Tcp, mesh::PROBE_PORT)];
+    let refusals = Ip::BOTH.map(|ip| rule(probe(ip), Action::Reset)).to_vec();
+    let reset = |ip| [Match::AskedAt(mesh::block(ip, false)), Match::SentBy(End::Server), Match::Tcp];
+    let resets = Ip::BOTH.map(|ip| rule(reset(ip), Action::Mark(RETURNS))).to_vec();
     [
-        at(Hook::AfterNatPrerouting, "hop", both(End::Client, &[], Action::Mark(RETURNS | ARRIVES))),
+        at(
+            Hook::AfterNatPrerouting,
+            "hop",
+            [both(End::Client, &[], Action::Mark(RETURNS | ARRIVES)), refusals].concat(),
+        ),
         at(
             Hook::LatePrerouting,
             "hop_answers",
             [answers(), both(End::Server, &[Match::NotIn(link())], Action::Mark(ARRIVES))].concat(),
         ),
-        at(Hook::RouteOutput, "hop_errors", answers()),
+        at(Hook::RouteOutput, "hop_errors", [answers(), resets].concat()),
         at(Hook::AfterNatPostrouting, "hop_strays", both(End::Server, &[Match::NotOut(link())], Action::Drop)),
     ]
 }

@@ -286,7 +286,7 @@ fn ports_of_services_prefer_tasks_of_this_host() {
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let host = |last: u8, tasks| {
         let (v4, v6) = ([192, 0, 2, last].into(), format!("2001:db8::{last:x}").parse().unwrap());
-        (NodeId(last.into()), IngressHost { v4: Some(v4), v6: Some(v6), tasks, mesh: None })
+        (NodeId(last.into()), IngressHost { v4: Some(v4), v6: Some(v6), tasks, is_silent: false, mesh: None })
     };
     let mut far = Cluster::default();
     far.ingress.insert(

@@ -67,7 +67,10 @@ fn every_published_port_has_a_listener_that_may_lead_to_the_other_address_family
 fn a_port_of_a_service_has_a_listener_on_every_host() {
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let host = |last: u8| {
-        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks: 1, mesh: None })
+        (
+            NodeId(last.into()),
+            IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks: 1, is_silent: false, mesh: None },
+        )
     };
     let of_both = |(node, host): (NodeId, IngressHost)| (node, IngressHost { v6: "2001:db8::7".parse().ok(), ..host });
     let mut far = Cluster::default();
@@ -127,7 +130,10 @@ fn a_port_leads_to_the_tasks_whose_version_has_it_at_the_target_of_that_version(
     let (old, new) = (LogIndex(1), LogIndex(2));
     let port = |port, target| IngressPort { port, target, protocol: Protocol::Tcp, binding: None };
     let host = |last: u8, tasks| {
-        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks, mesh: None })
+        (
+            NodeId(last.into()),
+            IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks, is_silent: false, mesh: None },
+        )
     };
     // Node 2 has a task of the old version, and node 3 one of each. `here` are the versions of this host's tasks.
     let listening = |here: &[LogIndex]| {
@@ -167,7 +173,10 @@ fn a_port_leads_to_the_tasks_whose_version_has_it_at_the_target_of_that_version(
 fn a_host_forwards_to_other_hosts_for_as_long_as_connections_may_lead_there() {
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let host = |last: u8, tasks| {
-        (NodeId(last.into()), IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks, mesh: None })
+        (
+            NodeId(last.into()),
+            IngressHost { v4: Some([192, 0, 2, last].into()), v6: None, tasks, is_silent: false, mesh: None },
+        )
     };
     let with_task = Cluster::default().with(11, 1, WEB, &[BRIDGE]);
     for (mut cluster, hosts, has_mesh_ports) in [

@@ -12,7 +12,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 /// The world of node 1, which has no task, while node 2 has `tasks`.
 fn ingress_node(tasks: u32, is_in_mesh: bool, encrypted: bool) -> World {
-    let server = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks, mesh: None };
+    let server = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks, is_silent: false, mesh: None };
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let row = IngressAssignment { ports, hosts: [(NodeId(2), server)].into(), encrypted, ..Default::default() };
     wanted(

@@ -141,7 +141,10 @@ type Runs = BTreeMap<u16, (Run, [Option<Wanted>; 2])>;
 /// The cluster before and after. A container that stays keeps its addresses.
 fn clusters() -> impl Strategy<Value = [Cluster; 2]> {
     let host = |(node, tasks)| {
-        (NodeId(node), IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks, mesh: None })
+        (
+            NodeId(node),
+            IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks, is_silent: false, mesh: None },
+        )
     };
     let hosts = || collection::btree_map(2u64..4, 0u32..3, 0..3);
     let ingress = move |hosts: BTreeMap<u64, u32>| {
@@ -204,7 +207,7 @@ proptest! {
 fn a_port_and_a_vip_have_a_target_at_every_step_from_one_to_another() {
     let published = |cluster: Cluster, is_in_mesh| {
         let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];
-        let host = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks: 1, mesh: None };
+        let host = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks: 1, is_silent: false, mesh: None };
         let row = IngressAssignment { ports, hosts: [(NodeId(2), host)].into(), ..Default::default() };
         wanted(&Cluster { ingress: [(WEB, row)].into(), is_in_mesh, ..cluster }.assignment(1))
     };

@@ -54,7 +54,10 @@ fn run() -> impl Strategy<Value = Run> {
 
 fn ingress() -> impl Strategy<Value = BTreeMap<ServiceId, IngressAssignment>> {
     let host = |(node, tasks)| {
-        (NodeId(node), IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks, mesh: None })
+        (
+            NodeId(node),
+            IngressHost { v4: Some([192, 0, 2, node as u8].into()), v6: None, tasks, is_silent: false, mesh: None },
+        )
     };
     let hosts = collection::vec((1u64..4, 1u32..3).prop_map(host), 0..3);
     let ports = vec![IngressPort { port: 9090, target: 80, protocol: Protocol::Tcp, binding: None }];

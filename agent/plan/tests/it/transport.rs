@@ -66,7 +66,7 @@ fn a_peer_behind_nat_keeps_the_endpoint_that_its_packets_have_shown() {
 
 #[test]
 fn after_the_turns_one_link_leads_to_both_halves_of_the_mesh() {
-    let server = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks: 1, mesh: None };
+    let server = IngressHost { v4: Some([192, 0, 2, 2].into()), v6: None, tasks: 1, is_silent: false, mesh: None };
     let ports = vec![IngressPort { port: 8080, target: 80, protocol: Protocol::Tcp, binding: None }];
     let row = IngressAssignment { ports, hosts: [(NodeId(2), server)].into(), encrypted: true, ..Default::default() };
     let cluster =

@@ -123,7 +123,7 @@ impl Budget {
     }
 
     /// Whether more than one slot serves, after the switches that this decision has made so far.
-    pub(super) fn has_several_serving(&self) -> bool {
+    fn has_several_serving(&self) -> bool {
         self.serving > 1
     }
 

@@ -11,6 +11,7 @@
 
 mod empty;
 mod serving;
+mod stalled;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -102,7 +103,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             && task.task.spec_version == goal.version
             && drain::is_lone_run(self.state, task.task);
         match cause {
-            None if !task.silent => Standing::Settled,
+            None if !task.silent && !self.leaves_stalled_host(task) => Standing::Settled,
             _ if (is_only_start(&task) || is_lone_run) && task.silent => {
                 let host = task.task.node.map(|node| self.state.node_name(node)).unwrap_or_default();
                 let rule = if is_lone_run { LONE_RUN } else { STARTS_ONCE };
@@ -130,8 +131,10 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
                 let why = format!("its last successor has failed: {}", newest.task.status.message);
                 self.block(task, cause, why)
             }
-            Some(cause) if !task.silent => self.replace(task, cause, goal),
-            Some(_) | None => self.succeed(task, goal),
+            _ if task.silent => self.succeed(task, goal),
+            _ if let Some(standing) = self.succeed_stalled(task, goal) => standing,
+            Some(cause) => self.replace(task, cause, goal),
+            None => Standing::Settled,
         }
     }
 
@@ -146,7 +149,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         let flaw =
             flaw.filter(|flaw| old.serves() || next.task.spec_version != goal.good || !matches!(flaw, Cause::Outdated));
         let is_flawed = flaw.is_some() || (next.is_pending() && next.task.spec_version != goal.version);
-        if old.serves() && (cause.is_none() || is_flawed || next.silent) {
+        let may_stay = cause.is_none() && !self.leaves_stalled_host(old);
+        if old.serves() && (may_stay || is_flawed || next.silent) {
             return self.end(next, flaw, goal);
         }
         if next.silent {
@@ -156,6 +160,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             };
         }
         if !next.serves() {
+            if let Some(standing) = self.instead_of_stalled_successor(old, next, goal) {
+                return standing;
+            }
             if is_flawed || old.task.status.state < TaskState::Running && !old.silent && next.is_pending() {
                 return self.end(next, flaw, goal);
             }
@@ -169,7 +176,8 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return Standing::Moving;
         }
         // The managers may be the ones who are cut off. Other hosts then still lead their clients to the old task.
-        if old.silent && old.is_running() && cause.is_none() && !is_flawed && self.hosts.board.are_most_silent() {
+        let is_in_outage = old.node.is_some_and(|node| old.silent && self.hosts.board.are_most_silent_with(node));
+        if is_in_outage && old.is_running() && cause.is_none() && !is_flawed {
             return self.block(old, None, "so are most hosts, so it is kept beside its successor".to_owned());
         }
         self.end(old, cause, goal)
@@ -228,6 +236,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
                     refused.extend(begun.refused.iter().chain([&begun.node]));
                     why_not = Some(format!("{host} cannot run the new task: {}", failure.why));
                 }
+                None if wish.avoids.contains(&begun.node) => refused = stalled::tried(begun, old),
                 None if [goal.version, goal.good].contains(&begun.spec_version)
                     && self.hosts.accepts(begun.spec_version, begun.node, replaced, false) =>
                 {
@@ -238,14 +247,15 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
                 Some(_) | None => {}
             }
         }
-        let (spec_version, node) = match (self.choose(goal, Wish { avoids: &refused, ..wish }), why_not) {
-            // The preparation stays on record, so that the next attempt comes after a pause.
-            (Err(_), Some(why)) => {
-                self.draft.explain(old.task.id, true, || stays(old, None, &why));
-                return Ok(None);
-            }
-            (chosen, _) => chosen?,
-        };
+        let (spec_version, node) =
+            match (self.choose(goal, Wish { avoids: &(&refused | wish.avoids), ..wish }), why_not) {
+                // The preparation stays on record, so that the next attempt comes after a pause.
+                (Err(_), Some(why)) => {
+                    self.draft.explain(old.task.id, true, || stays(old, None, &why));
+                    return Ok(None);
+                }
+                (chosen, _) => chosen?,
+            };
         let is_ready = self.hosts.is_ready(spec_version, node);
         self.draft.push(TaskChange::Prepare { old: old.task.id, spec_version, node, is_ready, refused });
         Ok(None)

@@ -1,11 +1,11 @@
 //! Tasks on silent hosts. Silence is not death: such a task gets no traffic, but is given up only when another has
-//! taken its place.
+//! taken its place. The same holds for the stateless replicas of a stalled host.
 
 use std::time::Duration;
 
 use shoal_common::{
     Timestamp,
-    node::Availability,
+    node::{Availability, Liveness},
     service::{ReplaceAfter, UpdateOrder},
     task::Slot,
 };
@@ -34,21 +34,34 @@ pub(crate) fn follow(
     now: Timestamp,
     draft: &mut Draft,
 ) {
-    let concerned = |view: &&TaskView<'_>| view.silent || (!view.task.contact.is_known() && !view.lost);
+    let is_stalled = |view: &TaskView<'_>| view.stalled_node(state).is_some();
+    let concerned =
+        |view: &&TaskView<'_>| view.silent || is_stalled(view) || (!view.task.contact.is_known() && !view.lost);
     let mut concerned = tasks.iter().filter(concerned).peekable();
     let any_serves = concerned.peek().is_some() && tasks.iter().any(TaskView::serves);
+    let any_sound_serves = any_serves && tasks.iter().any(|view| view.serves() && !is_stalled(view));
     for view in concerned {
+        let (task, is_stalled) = (view.task, is_stalled(view));
+        let has_successor = || tasks.iter().any(|it| it.is_live() && it.task.slot == task.slot && it.task.id > task.id);
         let contact = match view.silent {
+            false if is_stalled && any_sound_serves && has_successor() => Contact::Unknown,
             false => Contact::Known,
             true if view.is_live() && view.is_running() && !any_serves => Contact::LastResort,
             true => Contact::Unknown,
         };
-        if view.silent && view.task.is_stopping() && awaits_end(service, view.task, state, now, draft).is_none() {
-            draft.push(TaskChange::Orphan { task: view.task.id });
-        } else if contact != view.task.contact {
-            draft.push(TaskChange::SetContact { task: view.task.id, contact });
+        if view.silent && task.is_stopping() && awaits_end(service, task, state, now, draft).is_none() {
+            draft.push(TaskChange::Orphan { task: task.id });
+        } else if is_stalled && task.awaits_stop() && state.nodes.values().any(|node| takes_over(node, state)) {
+            draft.push(TaskChange::GiveUp { task: task.id, state: task.status.state });
+        } else if contact != task.contact {
+            draft.push(TaskChange::SetContact { task: task.id, contact });
         }
     }
+}
+
+/// Without such a host, the next task would wait on a stalled one, which may yet confirm the end.
+fn takes_over(node: &Node, state: &State) -> bool {
+    (node.liveness, node.availability) == (Liveness::Ready, Availability::Active) && !state.is_stalled(node)
 }
 
 /// Why the service's tasks on this silent node are not replaced now. A drain says that the user does not expect the
@@ -65,10 +78,10 @@ pub(super) fn holds(
     let why = match held_by_user(service, node, board.state, now, draft) {
         Some(why) => why,
         None if node.availability == Availability::Drain => return None,
-        None if board.are_most_silent() && !is_harmless => {
+        None if board.are_most_silent_with(node) && !is_harmless => {
             format!("so are most hosts, so the task is not given up; {}", if_off(node, board.state))
         }
-        None if board.are_most_silent() => {
+        None if board.are_most_silent_with(node) => {
             let waits = draft.waits(node.liveness_since, MOST_SILENT_TIMEOUT, now);
             return waits.then(|| format!("so are most hosts, so it gets {MOST_SILENT_TIMEOUT:?} to return"));
         }

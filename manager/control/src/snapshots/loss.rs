@@ -50,5 +50,5 @@ fn is_lost_with_host(state: &State, service: &Service, (slot, data): (&SlotName,
         && record.newest.as_ref().is_some_and(was_in_time)
         && !lacks_last_snapshot
         && state.outage.filter(|at| *at >= node.liveness_since).is_none_or(|at| has_passed(at, after, now))
-        && !state.are_most_silent()
+        && !state.census().are_most_silent_with(node)
 }

@@ -71,6 +71,8 @@ enum Planted {
     HostsProbeOnlyAlone,
     HostsTrustOnlyTheLog,
     StuckLeaderCountsAsManager,
+    NetworksWaitForTheDisk,
+    HostsReportOnlyDifferences,
 }
 
 struct World {
@@ -392,6 +394,8 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law F", Planted::LeaderNeverMovesAddresses, 3),
         ("law F", Planted::LeaderWaitsForEveryRun, 23),
         ("law F", Planted::LeaderKeepsTrafficOnSilentHosts, 112),
+        ("law F", Planted::NetworksWaitForTheDisk, 0),
+        ("law G", Planted::HostsReportOnlyDifferences, 0),
         ("law G", Planted::AssignmentsAllowNoRestart, 11),
         ("law G", Planted::HostsKeepDeadBackends, 152),
         ("law H", Planted::AddressesPassWithoutConfirmation, 5),

@@ -38,6 +38,7 @@ mod silence;
 mod slot_state;
 mod snapshots;
 mod stacks;
+mod stalls;
 mod unnamed;
 mod update;
 mod user_restart;

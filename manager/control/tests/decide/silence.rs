@@ -47,6 +47,22 @@ fn a_stateless_task_gets_a_successor_whatever_the_restart_policy() {
 }
 
 #[test]
+fn only_hosts_that_have_fallen_silent_together_delay_a_failover() {
+    for (dead, seconds, waits) in [(2, 119, true), (2, 120, false), (3, 3600, false)] {
+        let mut lab = Lab::new(1);
+        let web = lab.create("web", 1, |_| {});
+        lab.settle_in_time();
+        (2..=5).for_each(|n| _ = lab.add_node(n));
+        lab.ready();
+        (6 - dead..=5).for_each(|node| lab.liveness(node, Liveness::Down));
+        lab.pass(Duration::from_secs(seconds));
+        lab.liveness(1, Liveness::Down);
+        lab.lead_on();
+        assert_eq!(lab.live(web).len(), if waits { 1 } else { 2 }, "{dead} hosts, {seconds} s earlier");
+    }
+}
+
+#[test]
 fn a_host_that_returns_keeps_each_task_whose_successor_does_not_serve() {
     let (mut lab, web, first) = lab(1, |_| {});
     lab.liveness(node(&first), Liveness::Down);
@@ -94,7 +110,7 @@ fn a_replacement_waits_for_the_time_that_its_cause_gives() {
         lab.liveness(node(&first), Liveness::Down);
         lab.settle_in_time();
         let next = lab.running(web).first().map(|task| task.created.since(since).as_secs());
-        let is_kept = seconds.is_none() || lab.state.are_most_silent();
+        let is_kept = seconds.is_none() || lab.state.census().are_most_silent();
         assert_eq!((next, lab.reasons(web).len()), (seconds, usize::from(is_kept)), "case {nth}");
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the slots whose snapshots no other host could fetch, for lack of room or of restic. Hosts report both.
+//! Finds the slots whose snapshots could not be fetched, for lack of room or of restic. Hosts report both.
 
 use shoal_common::{
     NodeId,
@@ -38,6 +38,15 @@ pub(crate) fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Find
             };
             let (used, filled) =
                 (report.snapshot_bytes.get(name).copied(), report.filled_snapshot_bytes.get(name).copied());
+            let room = room_bytes(it, node.id);
+            if let Some(bytes) = filled.filter(|bytes| Some(*bytes) > used && room.is_some_and(|room| room < *bytes)) {
+                let message = format!(
+                    "{slot}: its own host cannot restore it, because its files take {} MiB with their holes filled; install \
+                     restic 0.15 or newer there, which keeps holes",
+                    bytes.div_ceil(1 << 20)
+                );
+                found.push(pb::Finding { message, ..finding(String::new()) });
+            }
             if let Some(bytes) = used.filter(fits_nowhere) {
                 let needs = if state.nodes.keys().copied().all(has_restic) { "room" } else { "restic and room" };
                 found.push(finding(format!("has {needs} for its {} MiB", bytes.div_ceil(1 << 20))));

@@ -19,9 +19,9 @@ impl Consensus {
         self.0.peers.progress().is_stalled()
     }
 
-    /// Whether this member has long lacked entries that the group has committed, so that its state is out of date.
-    pub fn stays_behind(&self) -> bool {
-        self.0.peers.progress().staying_behind().contains_key(&self.0.settings.node())
+    /// Whether this member leads, and the other one has long lacked entries of its log.
+    pub fn stays_behind(&self, member: NodeId) -> bool {
+        self.0.peers.progress().staying_behind().contains_key(&member)
     }
 
     /// Why this member cannot write its log.

@@ -6,7 +6,7 @@
 //! writes no more.
 
 use shoal_common::{
-    NodeId, ServiceId, TaskId, Timestamp,
+    Level, NodeId, ServiceId, TaskId, Timestamp,
     data::SlotName,
     node::{Availability, Liveness, Transport},
     service::{Mount, NetworkAttachment, ReplaceAfter, ServiceSpec, UpdateOrder},
@@ -43,10 +43,18 @@ pub(crate) fn lease_of(spec: &ServiceSpec) -> Option<Duration> {
 impl State {
     /// Whether the node answers, but applies no assignments.
     pub fn is_stalled(&self, node: &Node) -> bool {
-        node.liveness == Liveness::Ready
-            && (node.description.stall().is_some()
-                || node.machines.lost_generation.is_some()
-                || self.admits(&node.description).is_err())
+        node.liveness == Liveness::Ready && (node.description.stall().is_some() || self.keeps_tasks(node))
+    }
+
+    /// The task's node, if that is stalled, and another task may take the place of this one as if the node were silent.
+    pub fn stalled_node(&self, task: &Task) -> Option<&Node> {
+        let node = task.node.filter(|_| self.level >= Level::V0_5 && !task.status.state.is_terminal())?;
+        self.nodes.get(&node).filter(|node| self.is_stalled(node) && self.is_expendable(task))
+    }
+
+    /// Whether a stalled node keeps the tasks that nothing else replaces. The managers hold its assignments back on purpose.
+    pub fn keeps_tasks(&self, node: &Node) -> bool {
+        node.machines.lost_generation.is_some() || self.admits(&node.description).is_err()
     }
 
     /// The task's node, if the task has not ended and the node is silent.
@@ -129,25 +137,62 @@ impl State {
         })
     }
 
-    /// Whether more than half of the hosts are silent. The network or the managers are then the likelier cause.
-    pub fn are_most_silent(&self) -> bool {
-        self.holds_for_most(|node| node.liveness == Liveness::Down)
+    /// Counts the hosts for the question whether most of them are silent. A host that was drained and then switched off
+    /// does not count.
+    pub fn census(&self) -> Census {
+        let nodes = || self.nodes.values().filter(|node| !node.is_gone());
+        let silent = nodes().filter(|it| it.liveness == Liveness::Down && it.availability != Availability::Drain);
+        let mut silent_since = Vec::from_iter(silent.map(|node| node.liveness_since));
+        silent_since.sort_unstable();
+        Census {
+            heard: nodes().filter(|node| node.liveness != Liveness::Down).count(),
+            silent_since,
+            together: if self.level >= Level::V0_5 { Census::TOGETHER } else { Duration::MAX },
+        }
     }
 
     /// Whether more than half of the hosts are silent or have just booted.
     pub(crate) fn is_in_outage(&self, now: Timestamp) -> bool {
         /// The hosts that boot with the leader's host have connected this long before the others count as down.
         const JUST_BOOTED: Duration = Duration::from_secs(20);
-        self.holds_for_most(|node| {
-            node.liveness == Liveness::Down || node.booted.is_some_and(|at| now.since(at) < JUST_BOOTED)
-        })
+        let heard = self.nodes.values().filter(|node| !node.is_gone() && node.liveness != Liveness::Down);
+        let booted = heard.filter(|node| node.booted.is_some_and(|at| now.since(at) < JUST_BOOTED)).count();
+        let census = self.census();
+        census.silent_with_latest() + booted > census.heard - booted
+    }
+}
+
+/// How many hosts answer, and since when the others are silent. If most hosts have fallen silent together, the network or the
+/// managers are the likelier cause.
+///
+/// The times are compared with each other, and not with the present. Otherwise managers that stay cut off would give up all tasks.
+#[derive(Debug, Clone)]
+pub struct Census {
+    pub heard: usize,
+    /// In ascending order.
+    silent_since: Vec<Timestamp>,
+    together: Duration,
+}
+
+impl Census {
+    /// A host that was down this long before another fell silent has nothing to do with that.
+    const TOGETHER: Duration = Duration::from_secs(120);
+
+    /// Whether more than half of the hosts are silent, without those that were down long before this one.
+    pub fn are_most_silent_with(&self, node: &Node) -> bool {
+        self.silent_with(node.liveness_since) > self.heard
     }
 
-    /// A host that was drained and then switched off does not count.
-    fn holds_for_most(&self, test: impl Fn(&Node) -> bool) -> bool {
-        let is_retired = |node: &Node| node.liveness == Liveness::Down && node.availability == Availability::Drain;
-        let counted = self.nodes.values().filter(|node| !node.is_gone() && !is_retired(node));
-        let (all, those) = counted.fold((0, 0), |(all, those), node| (all + 1, those + usize::from(test(node))));
-        those * 2 > all
+    /// [`Self::are_most_silent_with`] the host that has fallen silent last.
+    pub fn are_most_silent(&self) -> bool {
+        self.silent_with_latest() > self.heard
+    }
+
+    pub fn silent_with_latest(&self) -> usize {
+        self.silent_since.last().map_or(0, |at| self.silent_with(*at))
+    }
+
+    fn silent_with(&self, at: Timestamp) -> usize {
+        self.silent_since.len() - self.silent_since.partition_point(|since| at.since(*since) >= self.together)
     }
 }

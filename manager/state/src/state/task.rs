@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{
-    LogIndex, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
+    Level, LogIndex, Name, NodeId, ServiceId, TaskId, Timestamp, WorkloadId,
     assignment::LeaseTerm,
     container::PublishedPort,
     data::{SlotName, VolumeInstances},
@@ -205,10 +205,11 @@ impl Task {
 
     /// The host that gets connections to the task's published ports, and whether it gets new ones. A task that is
     /// shutting down only finishes its open connections. A restart is listed before it runs, because its host may have to
-    /// announce it without a manager. `None` if another task has not started, or if the task has ended or is unknown.
-    pub(crate) fn ingress_backend(&self) -> Option<(NodeId, bool)> {
+    /// announce it without a manager. So is an unknown task from level 9 on. `None` if another task has not started, or has ended.
+    pub(crate) fn ingress_backend(&self, level: Level) -> Option<(NodeId, bool)> {
         let is_up = (self.status.state >= TaskState::Running || self.is_restart) && !self.status.state.is_terminal();
-        self.node.filter(|_| is_up && self.contact != Contact::Unknown).map(|node| (node, self.gets_traffic()))
+        let is_listed = self.contact != Contact::Unknown || (level >= Level::V0_5 && self.is_live());
+        self.node.filter(|_| is_up && is_listed).map(|node| (node, self.gets_traffic()))
     }
 }
 

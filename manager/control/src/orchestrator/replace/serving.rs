@@ -2,15 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use shoal_common::{
-    NodeId,
-    data::SlotName,
-    preparation::PreparationStatus,
-    service::{PublishMode, UpdateState},
-};
+use shoal_common::{LogIndex, NodeId, data::SlotName, preparation::PreparationStatus, service::UpdateState};
 use shoal_state::{Data, Node, Preparation, TaskChange};
 
-use super::{Replacer, Standing, stays};
+use super::{Replacer, Standing, stalled::tried, stays};
 use crate::{
     board::{Replaced, TaskView},
     drain,
@@ -52,9 +47,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
                 return self.reserve(old, cause, goal);
             }
             if let Some(node) = self.instead_of_stalled(begun, old, cause, goal) {
-                // The moves end, because no host is tried again, except the old task's: only that may have the images.
-                let refused = begun.refused.iter().copied().chain((begun.node != own).then_some(begun.node)).collect();
-                return self.prepare(old, cause, goal, node, refused);
+                return self.prepare(old, cause, goal, node, tried(begun, old));
             }
             return self.follow(old, cause, goal, begun.node, begun.status == PreparationStatus::Done);
         };
@@ -128,24 +121,17 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return None;
         }
         let mut avoids = &begun.refused | &self.unreached(old, cause, goal);
-        avoids.extend(state.nodes.values().filter(|node| state.is_stalled(node)).map(|node| node.id));
+        avoids.extend(self.stalled_hosts());
         let wish = Wish { old: Some(self.replaced(old, goal)), avoids: &avoids, ..Wish::of(old.task.slot) };
         self.hosts.choose(goal.version, wish).ok()
     }
 
-    /// The stalled host of the old task, if an update has to wait for it. Such a host confirms no end, so the slot would
-    /// be down until its task is given up, which not every task is.
+    /// The stalled host of the old task, if its replacement has to wait for it. Such a host confirms no end, so the slot
+    /// would be down.
     fn awaited_host(&self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> Option<&'a Node> {
         let node = old.node.filter(|node| self.state.is_stalled(node))?;
-        let stops = matches!(cause, Cause::Outdated) && old.serves() && self.replaced(old, goal).ends_first;
-        (stops && !(self.budget.has_several_serving() && self.state.is_expendable(old.task))).then_some(node)
-    }
-
-    /// Whether the old task is itself what has to go, because the update is forced or a rollback. It may hang with its
-    /// host although it counts as serving, or be what stalls the host.
-    fn is_unwanted(&self, old: TaskView<'a>, goal: &Goal<'r>) -> bool {
-        let forced = |version| self.service.spec_at(version).map(|spec| spec.forced);
-        self.is_rollback() || forced(old.task.spec_version) != forced(goal.version)
+        let must_end = matches!(cause, Cause::DataMoves(_) | Cause::LacksData(_));
+        (!must_end && old.serves() && self.replaced(old, goal).ends_first).then_some(node)
     }
 
     fn is_rollback(&self) -> bool {
@@ -202,18 +188,12 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return Standing::Moving;
         }
         if let Some(node) = self.awaited_host(old, cause, goal) {
-            let is_expendable = self.state.is_expendable(old.task);
-            if !(is_expendable && self.is_unwanted(old, goal)) {
-                let host = &node.description.hostname;
-                let has_host_port = self.service.spec.published(PublishMode::Host).any(|it| it.published.is_some());
-                let other = ", or set the update order to start-first if two replicas may run at once";
-                let other = if is_expendable && !has_host_port { other } else { "" };
-                let why = format!("{host} is stalled, and would not confirm its end; repair {host}{other}");
-                let why = stays(old, Some(cause), &why);
-                // The host may recover by itself, so a waiting command does not give up before the update does.
-                self.draft.explain(old.task.id, self.service.update_under_way().is_none(), || why.clone());
-                return Standing::Stalled(format!("{}: {why}", old.task.name()));
-            }
+            let host = &node.description.hostname;
+            let why =
+                stays(old, Some(cause), &format!("{host} is stalled, and would not confirm its end; repair {host}"));
+            // The host may recover by itself, so a waiting command does not give up before the update does.
+            self.draft.explain(old.task.id, self.service.update_under_way().is_none(), || why.clone());
+            return Standing::Stalled(format!("{}: {why}", old.task.name()));
         }
         let ends_first = self.replaced(old, goal).ends_first;
         if old.serves() && !self.budget.switch(goal, ends_first, &mut self.draft) {
@@ -223,8 +203,13 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         if ends_first {
             return self.end(old, Some(cause), goal);
         }
-        let (old, spec_version) = (old.task.id, goal.version);
-        let spec = &self.hosts.at(spec_version).spec;
+        self.create_successor(old, goal.version, node);
+        Standing::Moving
+    }
+
+    /// Starts the next task beside the old one, on the host that has prepared for it.
+    pub(super) fn create_successor(&mut self, old: TaskView<'a>, spec_version: LogIndex, node: NodeId) {
+        let (old, spec) = (old.task.id, &self.hosts.at(spec_version).spec);
         self.hosts.board.redeem(node, spec, old);
         self.draft.push(TaskChange::CreateSuccessor {
             old,
@@ -232,7 +217,6 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             node: Some(node),
             why_pending: String::new(),
         });
-        Standing::Moving
     }
 
     /// Whether the other host has prepared for all slots whose data one command moves. They end together, because the

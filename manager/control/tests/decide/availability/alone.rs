@@ -1,16 +1,15 @@
 //! **Law G.** Without a quorum, a host keeps its last assignment true by itself: within [`BOUND_SECONDS`] it runs its tasks
-//! again, also after a reboot, and leads clients only to backends that answer. Jobs and writers of shared storage are excepted,
-//! and so is a task from which the managers had taken the clients because its host was silent: that host does not know it.
+//! again, also after a reboot, and leads clients only to backends that answer. Jobs and writers of shared storage are excepted:
+//! the managers may have started them elsewhere, and a host that cannot ask them must not run them a second time.
 
 use shoal_common::{
     TaskId,
     assignment::offline,
     task::{DesiredState, TaskState},
 };
-use shoal_state::Contact;
 
 use super::{
-    Planted, World,
+    Planted, World, facts,
     host::{Host, Phase},
     ways::Way,
 };
@@ -64,6 +63,8 @@ impl World {
         let had_power = self.hosts[dies].has_power;
         self.hosts[dies].power_off();
         self.hosts[dies].has_power = had_power && reboots;
+        // Hosts that were cut off from the managers return just too late.
+        self.hosts.iter_mut().for_each(|host| host.has_link = true);
         self.pass(BOUND_SECONDS)?;
         let is_sound =
             |host: &&Host| host.has_power && host.has_daemon && !host.is_hung && !host.is_full && !host.is_bad;
@@ -87,11 +88,17 @@ impl World {
         // The assignment may be too old to have the others.
         let rows = assignment.endpoints.get(&self.overlay.network).into_iter().flatten();
         let web = assignment.services.iter().find(|(_, it)| it.name.as_str() == "web" && !it.is_removed);
-        let was_silent = |id: &TaskId| host.seen.tasks.get(id).is_some_and(|task| task.contact == Contact::Unknown);
         let known = rows.filter(|(_, row)| row.service == web.map(|((_, id), _)| *id)).map(|(id, _)| *id);
-        let known = known.filter(|id| !was_silent(id) || assignment.tasks.contains_key(id));
         let working = Vec::from_iter(known.filter(|id| self.answers(host, *id) && self.is_wanted_by_its_host(*id)));
-        let Some(backends) = self.ways(host).remove(&Way::Name) else { return Ok(()) };
+        let mut ways = self.ways(host);
+        let has_served = |id: &&TaskId| host.received().tasks.get(*id).is_some_and(|task| facts::is_running(task));
+        let by_port = ways.remove(&Way::Port).unwrap_or_default();
+        if let Some(sound) = working.iter().find(has_served).filter(|_| !by_port.is_empty())
+            && by_port.iter().all(|id| !self.is_up_for(host, *id))
+        {
+            return Err(format!("law G: the port of host {} leads only to {by_port:?}, beside {sound}", host.number));
+        }
+        let Some(backends) = ways.remove(&Way::Name) else { return Ok(()) };
         if let Some((dead, sound)) = backends.iter().find(|id| !self.is_up_for(host, **id)).zip(working.first()) {
             return Err(format!("law G: host {} leads clients to {dead}, which is down, beside {sound}", host.number));
         }

@@ -1,5 +1,5 @@
 //! **Law F.** The operator has stopped, and the faults stay. If some host could serve a slot, then within
-//! [`BOUND_SECONDS`] a process of that slot runs, and the last assignment of each sound host leads clients to it: by name and
+//! [`BOUND_SECONDS`] a process of that slot runs, and the newest assignment of each host that is heard leads clients to it: by name and
 //! VIP, by published port and by route. None leads to a process that has ended. No host leads a client down a broken path while
 //! it reaches a task that serves. A sound host has the floating address, and
 //! runs the scheduled job. [`is_excepted`] has the exceptions.
@@ -32,21 +32,18 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
     if world.is_dependency_away() {
         return Err("no host could serve yet".to_owned());
     }
-    hosts
-        .iter()
-        .filter(|host| host.is_connected() && !host.is_hung)
-        .try_for_each(|host| avoids_broken_paths(world, host))?;
+    hosts.iter().filter(|host| host.is_connected()).try_for_each(|host| avoids_broken_paths(world, host))?;
     // A broken path has two ends, so it takes two hosts with whole paths to tell from which one tasks and addresses should move.
     let is_whole = |host: &Host| host.has_data_path && !world.broken_paths.iter().any(|ends| ends[0] == host.number);
     let witnesses = hosts.iter().filter(|it| is_whole(it) && it.is_connected() && world.is_on_overlay(it)).count();
     let is_cut_off = |host: &Host| !host.has_data_path && witnesses >= 2;
-    let is_sound = |host: &&Host| host.is_connected() && !host.is_hung && !is_cut_off(host) && host.node.is_some();
+    let is_sound = |host: &&Host| host.is_connected() && !is_cut_off(host) && host.node.is_some();
     let entries = Vec::from_iter(hosts.iter().filter(is_sound).filter_map(|host| Some((host, host.assignment()?))));
     let is_active = |host: &Host| host.node.is_some_and(|node| state.nodes[&node].availability == Availability::Active);
     let is_apart =
         |host: &Host| hosts.iter().any(|it| it.has_address && world.broken_paths.contains(&[host.number, it.number]));
-    if entries.iter().any(|(host, _)| is_active(host) && host.has_data_path && !is_apart(host))
-        && !entries.iter().any(|it| it.0.has_address)
+    if entries.iter().any(|(host, _)| is_active(host) && !host.is_hung && host.has_data_path && !is_apart(host))
+        && !entries.iter().any(|(host, _)| host.has_address && !host.is_hung)
         && (witnesses >= 2 || !hosts.iter().any(|host| host.has_address && !host.has_data_path))
     {
         return Err(format!("law F: no sound host has the floating address: {:?}", state.floating.get(&ADDRESS)));
@@ -74,7 +71,8 @@ pub(super) fn are_answered(world: &World, since: u64) -> Result<(), String> {
             true => facts::is_running(task),
             false => ways.iter().all(|(_, to)| to.contains(&task.id)),
         };
-        let is_reached = |host: &&Host| service.spec.networks.is_empty() || !is_cut_off(host);
+        // A program may hang with its host's disk.
+        let is_reached = |host: &&Host| !host.is_hung && (service.spec.networks.is_empty() || !is_cut_off(host));
         let works = hosts.iter().filter(is_reached).flat_map(|host| host.processes.values());
         let works =
             works.filter(|it| it.phase == Phase::Running && it.runs(clock) && !it.is_doomed && it.is_healthy(false));
@@ -128,9 +126,7 @@ fn ways(world: &World, service: &Service, host: &Host, assigned: &Assignment) ->
     }
     // Ports and routes lead to a host, which passes the client on by its own assignment.
     let tasks_on = |node: NodeId, is_meant: &dyn Fn(&Task) -> bool| {
-        // Excepted: a task that began to serve just when its host stalled.
-        let seen =
-            world.hosts.iter().find(|it| it.node == Some(node) && !it.is_hung).map_or(&world.lab.state, |it| &it.seen);
+        let seen = world.hosts.iter().find(|it| it.node == Some(node)).map_or(&world.lab.state, Host::received);
         let tasks = seen.tasks_of_node(node).filter(|task| task.service == service.id && is_meant(task));
         Vec::from_iter(tasks.map(|task| task.id))
     };
@@ -156,14 +152,15 @@ fn is_excepted(spec: &ServiceSpec, tasks: &[&Task], state: &State, hosts: &[Host
     let has_data = !spec.container.mounts.is_empty();
     let of_name = state.tasks.values().filter(|task| task.service_name == spec.name && task.is_stopping());
     let mut open = tasks.iter().copied().chain(of_name.map(AsRef::as_ref)).filter(|it| !it.status.state.is_terminal());
-    // No version of the slot has worked.
+    // No version of the slot has worked, so there is nothing to start.
     !spec.container.image.starts_with("good")
         || open.any(|task| {
-            // The user has asked to wait for the host.
+            // The user has said that the task must not run twice, and the host cannot confirm its end.
             (waits == Some(ReplaceAfter::Never) && is_silent(task))
                 || (waits.is_some() && is_hung(task))
-                // The task may still write, or its data may be given up in error.
-                || (has_data && (is_hung(task) || (is_silent(task) && (!freezes(task) || facts::are_most_silent(state)))))
+                // The task may still write: a hung disk completes its writes later, and only a lease stops a silent host. If most
+                // hosts are silent, the managers may be those that are cut off, and would take the data from all that serves.
+                || (has_data && (is_hung(task) || (is_silent(task) && (!freezes(task) || facts::are_most_silent_with(task, state)))))
         })
 }
 

@@ -31,10 +31,14 @@ pub(super) fn is_on_stalled_host(task: &Task, state: &State) -> bool {
     conditions.any(|condition| condition.is(Code::Stalled))
 }
 
-/// Nobody expects a drained host back, so its silence does not count.
-pub(super) fn are_most_silent(state: &State) -> bool {
+/// Whether most hosts have fallen silent within two minutes before the task's host, or later. Nobody expects a drained host
+/// back, so its silence does not count.
+pub(super) fn are_most_silent_with(task: &Task, state: &State) -> bool {
+    let since = node_of(task, state).map(|node| node.liveness_since).unwrap_or_default();
     let (silent, heard): (Vec<_>, Vec<_>) = state.nodes.values().partition(|node| node.liveness == Liveness::Down);
-    silent.iter().filter(|node| node.availability != Availability::Drain).count() > heard.len()
+    let counts =
+        |node: &&&Node| node.availability != Availability::Drain && since.since(node.liveness_since).as_secs() < 120;
+    silent.iter().filter(counts).count() > heard.len()
 }
 
 /// How many slots the service has, if every host suits it.

@@ -42,7 +42,7 @@ pub(super) struct Host {
     pub(super) has_registry: bool,
     /// Whether programs exit soon after their start on this host.
     pub(super) is_bad: bool,
-    /// Whether the daemon still sends heartbeats and reports, but acts on no assignment.
+    /// Whether the daemon still sends heartbeats and reports, but stores no assignment, so that only its network follows them.
     pub(super) is_hung: bool,
     /// The second in which the host began to hang.
     pub(super) hung_since: u64,
@@ -65,8 +65,10 @@ pub(super) struct Host {
     pub(super) volume: Option<(u64, VolumeInstanceId)>,
     /// The identity of the data in its directory.
     pub(super) directory: Option<u64>,
-    /// The state from which its last assignment is.
+    /// The state from which its last stored assignment is.
     pub(super) seen: State,
+    /// The state that its network follows, if it has hung since it has stored one.
+    pub(super) unstored: Option<State>,
     /// The tasks of that assignment.
     pub(super) assigned: BTreeMap<TaskId, Arc<Task>>,
     pub(super) processes: BTreeMap<TaskId, Process>,
@@ -163,6 +165,7 @@ impl Host {
             heard_at: 0,
             ran_job_at: None,
             seen: State::default(),
+            unstored: None,
             has_data_path: true,
             has_session: false,
             boots: 0,
@@ -179,8 +182,12 @@ impl Host {
         self.has_power && self.has_daemon && self.has_link
     }
 
+    pub(super) fn received(&self) -> &State {
+        self.unstored.as_ref().unwrap_or(&self.seen)
+    }
+
     pub(super) fn assignment(&self) -> Option<Assignment> {
-        shoal_state::assignment(&self.seen, self.node?)
+        shoal_state::assignment(self.received(), self.node?)
     }
 
     pub(super) fn paths(&self, planted: Option<Planted>) -> HostPaths {
@@ -203,7 +210,7 @@ impl Host {
 
     pub(super) fn power_off(&mut self) {
         (self.has_power, self.has_session, self.has_news) = (false, false, true);
-        (self.boots, self.off_at) = (self.boots + 1, None);
+        (self.boots, self.off_at, self.unstored) = (self.boots + 1, None, None);
         for process in self.processes.values_mut().filter(|process| !matches!(process.phase, Phase::Ended(_))) {
             process.phase = Phase::Ended(TaskState::Shutdown);
         }
@@ -277,6 +284,8 @@ impl World {
             self.lab.describe(node.0, |description| description.boot_id = boot_id);
         }
         let is_hung = self.hosts[index].is_hung;
+        let follows = is_hung && self.planted != Some(Planted::NetworksWaitForTheDisk);
+        self.hosts[index].unstored = follows.then(|| self.lab.state.clone());
         if !is_hung {
             self.follow_assignment(index, node)?;
         }

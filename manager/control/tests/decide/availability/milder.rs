@@ -12,9 +12,9 @@
 //!
 //! - After a power cut a slot may run twice: on the host, and where the managers have replaced it. After an orderly shutdown it runs
 //!   once. So the host does not have the replicas that it has handed over ([`World::has_lost_a_slot`]), and those that it has kept are
-//!   no use to a client without a path to it.
-//! - A host that has a manager neither sends reports to other hosts nor takes any. So others do not learn what has become of the tasks of
-//!   a hung host, and it does not learn that of a host which only the managers do not hear.
+//!   no use to a client without a path to it. It could keep them only by running what may run elsewhere already.
+//! - A host that has a manager takes no reports of other hosts, so it does not learn what has become of the tasks of a host which only
+//!   the managers do not hear. Such a host has an old assignment: its word would give clients to tasks that the managers have replaced.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -6,7 +6,7 @@ use shoal_common::{
     NodeId, ServiceId, TaskId,
     assignment::{
         Assignment,
-        backends::{Observed, correct, correct_own_tasks, serving},
+        backends::{Observed, correct, correct_own_tasks, differences, serving},
     },
     task::{DesiredState, TaskState},
 };
@@ -100,7 +100,7 @@ impl World {
     fn corrected(&self, host: &Host) -> Option<Arc<Assignment>> {
         let mut assignment = Arc::new(host.assignment()?);
         let is_alone = self.is_alone(host);
-        let mut observed = Observed::default();
+        let mut observed = Observed { is_alone, ..Observed::default() };
         let is_blind = match self.planted {
             Some(Planted::HostsKeepDeadBackends) => is_alone,
             Some(Planted::HostsProbeOnlyAlone) => !is_alone,
@@ -118,8 +118,10 @@ impl World {
                 let dark = row.hosts.iter().filter(|(node, _)| !is_reached(**node));
                 observed.dark.extend(dark.map(|(node, _)| (*service, *node)));
             }
-            let is_ignored =
-                |other: &Host| self.has_fewer_reports && (other.is_hung || (host.has_link && !other.has_link));
+            let others = self.hosts.iter().filter(|it| is_alone && it.number != host.number).filter_map(|it| it.node);
+            let probes = self.planted != Some(Planted::HostsReportOnlyDifferences);
+            observed.reached = others.filter(|node| probes && is_reached(*node)).collect();
+            let is_ignored = |other: &Host| self.has_fewer_reports && host.has_link && !other.has_link;
             let tells =
                 |other: &&Host| other.number == host.number || (is_alone && self.is_alone(other) && !is_ignored(other));
             let report = |other: &Host| {
@@ -128,7 +130,11 @@ impl World {
                     self.planted != Some(Planted::HostsTrustOnlyTheLog)
                         || assignment.tasks[&id].stage() == TaskState::Running
                 };
-                Some((other.node?, serving(&assignment, |id| self.works(id) && is_trusted(id))))
+                let (works, is_whole) = (|id| self.works(id) && is_trusted(id), probes && other.number != host.number);
+                Some((
+                    other.node?,
+                    if is_whole { serving(&assignment, works) } else { differences(&assignment, works) },
+                ))
             };
             observed.serving = self.hosts.iter().filter(tells).filter_map(report).collect();
         }

@@ -239,8 +239,10 @@ impl State {
     /// Ignores nodes that have left or were removed.
     pub(in crate::apply) fn set_liveness(&mut self, entry: Entry, nodes: &[(NodeId, Liveness)]) -> Outcome {
         let (mut made, ends_restarts) = (0, self.level >= migration::JUDGES_HOSTS);
-        // An outage lasts until the entry that ends it.
-        self.note_outage(entry);
+        // An outage lasts until the entry that ends it. A host that falls silent long after it began is no part of it.
+        if self.level < Level::V0_5 || nodes.iter().any(|(_, liveness)| *liveness != Liveness::Down) {
+            self.note_outage(entry);
+        }
         for (id, liveness) in nodes {
             if self.nodes.get(id).is_some_and(|n| n.liveness != *liveness && !n.left)
                 && let Some(node) = self.nodes.get_mut(id)

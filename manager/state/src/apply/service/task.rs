@@ -148,7 +148,7 @@ impl State {
         let starts_first = self.services.get(&task.service).is_some_and(|it| self.starts_first(it, task.slot));
         // A frozen task would run again if its host returned, so it has to be given up first.
         let is_harmless = task.lease.is_none() && !self.may_still_write(task);
-        starts_first || (self.silent_node(task).is_some() && is_harmless)
+        starts_first || (self.silent_node(task).or_else(|| self.stalled_node(task)).is_some() && is_harmless)
     }
 
     /// Returns `None` if the service no longer has this version, or if the node takes no new task.
@@ -349,7 +349,10 @@ impl State {
             return false;
         };
         let step = if task.awaits_stop() { "end" } else { "start" };
-        let why = format!("the task was given up because {} did not {step} it in time", self.hostname(node));
+        let why = match self.stalled_node(task) {
+            Some(_) => format!("the task was given up because {} is stalled", self.hostname(node)),
+            None => format!("the task was given up because {} did not {step} it in time", self.hostname(node)),
+        };
         self.note_host(id, false);
         self.leave_behind(entry, id, why)
     }
