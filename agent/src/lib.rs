@@ -26,7 +26,7 @@
 //! - A container's first process starts after its network namespace is wired and its resolver listens.
 //! - A namespace is removed after its container has ended.
 //! - A task with a lease runs only while the managers confirm it.
-//! - A host never acts on a lower generation than it has acted on.
+//! - Containers follow an assignment once it is stored, and never one of a lower generation. The network follows it at once.
 //! - No container ends because this process ends, or because every manager does.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -87,4 +87,5 @@ pub use guests::Guests;
 pub use host::{Error, Host, HostConfig, Standing};
 pub use memory::HostMemory;
 pub use shoal_kernel::load_br_netfilter;
+pub use shutdown::{Error as ShutdownError, shut_down_without_daemon};
 pub use usage::{ContainerUsage, HostUsage};

@@ -7,14 +7,21 @@
 //! and reports the ends that they lack.
 
 use futures::future::join_all;
-use shoal_common::{
-    WorkloadId, assignment::Assignment, chain, container::Kind, service::ContainerSpec, task::DesiredState,
-};
-use shoal_runtime::{ContainerState, Runtime};
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use shoal_common::{assignment::Assignment, chain, label, name::Labels, task::DesiredState};
+use shoal_kernel::{Kernel, KernelConfig};
+use shoal_runtime::Running;
+use std::{collections::BTreeSet, path::Path, sync::Arc, time::Duration};
 use tokio::{sync::watch, time::timeout};
 
-use crate::containers::{self, Containers};
+use crate::floating;
+
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    #[error("cannot list the containers")]
+    Runtime(#[source] shoal_runtime::Error),
+    #[error("cannot stop all containers: {}", .0.join("; "))]
+    NotStopped(Vec<String>),
+}
 
 /// How long a shutdown waits for the managers: once before it stops the containers, and once after that.
 const MANAGERS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -88,45 +95,57 @@ fn has_successors(before: &Assignment, now: &Assignment) -> bool {
     wanted.all(|task| filled.contains(&(task.service, task.slot)))
 }
 
-/// Containers that are stopped at the same time, with their grace periods.
-type Wave = Vec<(WorkloadId, Duration)>;
-
-/// Returns when the containers that run now have ended. A failure does not stop the rest; returns all failures.
-pub(crate) async fn stop_all(runtime: &Runtime, assignment: &Assignment) -> Vec<String> {
-    let stop = async |(id, grace): (WorkloadId, Duration)| {
-        let stopped = runtime.stop_for_shutdown(&containers::id(id), grace).await;
-        let exit = stopped.map_err(|error| format!("container {id}: {}", chain(&error)))?;
-        tracing::info!(container = %id, code = exit.code, "stopped for the shutdown");
-        Ok(())
-    };
-    let mut failures = Vec::new();
-    for wave in waves(assignment, &containers::of(runtime)) {
-        failures.extend(join_all(wave.into_iter().map(stop)).await.into_iter().filter_map(Result::err));
+/// Does for a host whose daemon is down or hangs what [`Host::shut_down`](crate::Host::shut_down) would. A daemon may do the
+/// same meanwhile.
+pub async fn shut_down_without_daemon(data_dir: &Path, run_dir: &Path, program: &Path) -> Result<(), Error> {
+    match Kernel::open(KernelConfig { run_dir: run_dir.to_owned(), host_ns: None, program: program.to_owned() }) {
+        Ok(kernel) => release_floating(run_dir, &kernel).await,
+        Err(error) => tracing::warn!(error = chain(&error), "cannot release the floating addresses"),
     }
-    failures
+    stop_all(data_dir, run_dir).await
 }
 
-/// Sidecars end last, because their tasks may need them until the end.
-fn waves(assignment: &Assignment, containers: &Containers) -> [Wave; 2] {
-    let (mut first, mut sidecars) = (Wave::new(), Wave::new());
-    for (&id, _) in containers.iter().filter(|(_, state)| matches!(state, ContainerState::Running { .. })) {
-        match (assignment.tasks.get(&id), assignment.containers.get(&id)) {
-            (Some(task), _) => first.push((id, task.container.stop_grace)),
-            (None, Some(container)) if container.spec.kind == Kind::Sidecar => {
-                sidecars.push((id, container.stop_grace))
-            }
-            (None, Some(container)) => first.push((id, container.stop_grace)),
-            (None, None) => first.push((id, ContainerSpec::DEFAULT_STOP_GRACE)),
-        }
+/// Call this first, so that the standbys take over while the containers stop.
+pub(crate) async fn release_floating(run_dir: &Path, kernel: &Kernel) {
+    if let Err(why) = floating::release(run_dir, kernel).await {
+        tracing::warn!("{why}");
     }
-    [first, sidecars]
+}
+
+/// Returns when the containers have ended. A failure does not stop the rest.
+pub(crate) async fn stop_all(data_dir: &Path, run_dir: &Path) -> Result<(), Error> {
+    let stop = async |container: &Running| {
+        container.stop().await?;
+        tracing::info!(container = container.id(), "stopped for the shutdown");
+        Ok(())
+    };
+    let (mut tried, mut failures) = (BTreeSet::new(), BTreeSet::new());
+    // Sidecars end last, because their tasks may need them until the end. The second round also finds what was just starting.
+    for with_sidecars in [false, true] {
+        let mut wave = Vec::new();
+        for found in Running::all(data_dir, run_dir).await.map_err(Error::Runtime)? {
+            match found {
+                Ok(it) if is_sidecar(it.labels()) && !with_sidecars => {}
+                Ok(it) => wave.extend(tried.insert(it.id().to_owned()).then_some(it)),
+                Err(error) => _ = failures.insert(chain(&error)),
+            }
+        }
+        let stopped: Vec<Result<(), shoal_runtime::Error>> = join_all(wave.iter().map(stop)).await;
+        failures.extend(stopped.iter().filter_map(|it| it.as_ref().err()).map(|error| chain(error)));
+    }
+    if failures.is_empty() { Ok(()) } else { Err(Error::NotStopped(Vec::from_iter(failures))) }
+}
+
+/// A user may give a standalone container the label of a sidecar, but not that of a service.
+fn is_sidecar(labels: &Labels) -> bool {
+    [label::SERVICE, label::SIDECAR_OF].into_iter().all(|key| labels.contains_key(key))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::fixture;
-    use shoal_common::assignment::ContainerAssignment;
+    use shoal_common::WorkloadId;
     use tokio::time::{Instant, sleep};
 
     /// Shuts down a host with one task. The managers answer after these times, in milliseconds from the beginning. Returns when
@@ -157,24 +176,5 @@ mod tests {
         assert_eq!(times(100, 300).await, [100, 300]);
         assert_eq!(times(100, 60_000).await, [100, 2_100]);
         assert_eq!(times(50_000, 60_000).await, [2_000, 2_000]);
-    }
-
-    #[test]
-    fn each_running_container_has_its_own_grace_period_and_sidecars_end_last() {
-        let seconds = Duration::from_secs;
-        let mut assignment = fixture::assignment(1, &[1, 5]);
-        let task = Arc::make_mut(assignment.tasks.get_mut(&WorkloadId(1)).unwrap());
-        Arc::make_mut(&mut task.container).stop_grace = seconds(90);
-        let mut sidecar = ContainerAssignment { stop_grace: seconds(2), ..fixture::container(2) };
-        sidecar.spec.kind = Kind::Sidecar;
-        let standalone = ContainerAssignment { stop_grace: seconds(3), ..fixture::container(3) };
-        assignment.containers = [(WorkloadId(2), Arc::new(sidecar)), (WorkloadId(3), Arc::new(standalone))].into();
-        // 4 is no longer assigned, and 5 has no container yet.
-        let running = [1, 2, 3, 4].map(|id| (WorkloadId(id), ContainerState::Running { pid: 1, started_at_ms: 1 }));
-
-        let [first, last] = waves(&assignment, &running.into());
-        let default = ContainerSpec::DEFAULT_STOP_GRACE;
-        assert_eq!(first, [(WorkloadId(1), seconds(90)), (WorkloadId(3), seconds(3)), (WorkloadId(4), default)]);
-        assert_eq!(last, [(WorkloadId(2), seconds(2))]);
     }
 }

@@ -1,8 +1,9 @@
 //! `shoal daemon --shutdown`, which systemd runs before the host is switched off.
 //!
-//! A running daemon stops the containers itself, so that other hosts keep their routes to them meanwhile. Then it ends.
-//! This process stops what is left: all containers, if there was no daemon.
+//! A running daemon tells the managers, stops the containers, and ends. This process then does the same for the containers that
+//! the daemon has not begun to stop, because the daemon may hang.
 
+use futures::future::{FusedFuture as _, FutureExt as _};
 use nix::{
     errno::Errno,
     fcntl::{Flock, FlockArg},
@@ -10,9 +11,12 @@ use nix::{
     unistd::Pid,
 };
 use std::{fs::File, path::Path, time::Duration};
-use tokio::net::UnixStream;
+use tokio::{
+    net::UnixStream,
+    time::{sleep, timeout},
+};
 
-use crate::{LOCK, config::Config, open};
+use crate::{LOCK, OWN_PROGRAM, config::Config};
 
 /// Asks a daemon to stop its containers, and then to end. A daemon of an earlier release ends at once.
 pub(super) const SIGNAL: Signal = Signal::SIGUSR1;
@@ -20,20 +24,39 @@ pub(super) const SIGNAL: Signal = Signal::SIGUSR1;
 /// The pause between two checks whether the daemon has ended.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
 
+/// A daemon waits 2 s for the managers before it stops the containers.
+const HEAD_START: Duration = Duration::from_millis(2_500);
+/// After the containers have ended, a daemon waits 2 s for the managers again.
+const END_TIMEOUT: Duration = Duration::from_secs(4);
+
 pub(super) async fn run(config: &Config) -> anyhow::Result<()> {
+    let mut daemon = std::pin::pin!(end_daemon(config).fuse());
+    let _ = timeout(HEAD_START, &mut daemon).await;
+    let stop = shoal_agent::shut_down_without_daemon(&config.data_dir, &config.run_dir, Path::new(OWN_PROGRAM));
+    let mut stop = std::pin::pin!(stop);
+    let stopped = tokio::select! {
+        stopped = &mut stop => stopped,
+        () = &mut daemon => stop.await,
+    };
+    if !daemon.is_terminated() && timeout(END_TIMEOUT, daemon).await.is_err() {
+        tracing::warn!("the daemon does not end; the shutdown goes on without it");
+    }
+    Ok(stopped?)
+}
+
+/// Asks the daemon to shut the host down, and returns when there is none.
+async fn end_daemon(config: &Config) {
     let mut asked = None;
-    // A daemon that is just starting has no socket yet.
     while is_locked(&config.data_dir.join(LOCK)) {
+        // A daemon that is just starting has no socket yet.
         if let Some(daemon) = listener(&config.socket).await.filter(|daemon| asked != Some(*daemon)) {
-            match kill(daemon, SIGNAL) {
-                Ok(()) | Err(Errno::ESRCH) => asked = Some(daemon),
-                Err(error) => anyhow::bail!("cannot send {SIGNAL} to the daemon, process {daemon}: {error}"),
+            asked = Some(daemon);
+            if let Err(error) = kill(daemon, SIGNAL) {
+                tracing::warn!(%error, "cannot send {SIGNAL} to the daemon, process {daemon}");
             }
         }
-        tokio::time::sleep(LOOK_AGAIN).await;
+        sleep(LOOK_AGAIN).await;
     }
-    let (host, _lock) = open(config).await?;
-    Ok(host.shut_down().await?)
 }
 
 fn is_locked(path: &Path) -> bool {

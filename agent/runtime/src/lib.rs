@@ -70,7 +70,7 @@ pub use error::{Error, SetAside};
 pub use lease::BootTime;
 pub use log::{LogLine, LogStream, keep::read_kept_log, reader::LogOptions};
 pub use process::{boot_id, has_ended, open_pid, stat::ProcessStat};
-pub use runtime::{ContainerUsage, Export, Keep, Mirror, Runtime, Socket, WritableMounts};
+pub use runtime::{ContainerUsage, Export, Keep, Mirror, Running, Runtime, Socket, WritableMounts};
 pub use session::{Session, Stdin, Terminal};
 pub use shoal_image::{Image, ImageSummary, Images, Reference};
 pub use spec::PIDS_LIMIT_DEFAULT;

@@ -37,8 +37,12 @@ pub(crate) fn open(started: &Started) -> io::Result<Option<OwnedFd>> {
 
 /// Whether all threads of a process have ended, also if its parent has not collected it yet.
 pub fn has_ended(pid: i32) -> bool {
-    let is_readable = |fd: OwnedFd| poll(&mut [PollFd::new(&fd, PollFlags::IN)], Some(&Timespec::default())) == Ok(1);
-    pid > 0 && open_pid(pid).is_ok_and(|fd| fd.is_none_or(is_readable))
+    pid > 0 && open_pid(pid).is_ok_and(|fd| fd.as_ref().is_none_or(is_over))
+}
+
+/// Like [`has_ended`], for a pidfd.
+pub(crate) fn is_over(process: &OwnedFd) -> bool {
+    poll(&mut [PollFd::new(process, PollFlags::IN)], Some(&Timespec::default())) == Ok(1)
 }
 
 /// Returns the ID of this host's current boot (random(4)).

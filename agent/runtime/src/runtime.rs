@@ -49,6 +49,7 @@ use exits::{Exits, Locks};
 pub use disk::ContainerUsage;
 pub use mirror::Mirror;
 use notice::notice;
+pub use shutdown::Running;
 pub use sockets::Socket;
 pub use unnamed::{Keep, WritableMounts};
 pub use volumes::Export;
@@ -282,6 +283,10 @@ impl Runtime {
         let signal = self.record(id)?.stop_signal;
         let grace = if self.is_fenced(id) { Duration::ZERO } else { grace };
         if !grace.is_zero() {
+            // A shutdown of the host must not repeat the signal.
+            if let Some(started_at_ms) = self.containers().get(id).and_then(|entry| entry.started_at_ms) {
+                shutdown::note_stop(&self.attach_dir().join(id), started_at_ms, crate::BootTime::now().after(grace));
+            }
             self.kill(id, signal).await?;
         }
         if let Ok(exit) = tokio::time::timeout(grace, self.wait(id)).await {
@@ -302,7 +307,7 @@ impl Runtime {
             };
             process::signal(&started, signal).map_err(|source| Error::Signal { container, signal, source })?;
             match this.is_fenced(&record.id) {
-                true if signal == SIGKILL => this.kill_fenced(&record)?,
+                true if signal == SIGKILL => leases::kill_fenced(&record, &this.lease_path(&record.id))?,
                 false if [SIGKILL, record.stop_signal].contains(&signal) => cgroup::thaw(&record.cgroup),
                 true | false => {}
             }
@@ -365,7 +370,8 @@ impl Runtime {
         self.0.images.note_used(&record.image_id);
         let [socket, lend] = crate::socket::paths(record);
         let id = &record.id;
-        for path in [self.attach_dir().join(id), socket, lend, self.lease_path(id), self.0.locks.path(id)] {
+        let attach = self.attach_dir().join(id);
+        for path in [shutdown::stop_path(&attach), attach, socket, lend, self.lease_path(id), self.0.locks.path(id)] {
             remove_file(&path).map_err(Error::file("remove", path))?;
         }
         Ok(())

@@ -2,7 +2,7 @@
 //! run again: another task may have its data by now.
 
 use std::{
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::{Duration, Instant},
 };
 
@@ -53,15 +53,6 @@ impl Runtime {
             || self.containers().get(id).and_then(|e| e.thawed).is_some_and(|at| at + THAW_TIME > since)
     }
 
-    /// Ends a fenced container, none of whose processes may run for another moment.
-    pub(super) fn kill_fenced(&self, record: &Record) -> Result<(), Error> {
-        cgroup::kill(&record.cgroup);
-        // On cgroup v1 the processes die only after a thaw, and their supervisor must not freeze them again.
-        self.renew_lease(&record.id, BootTime::NEVER)?;
-        cgroup::thaw(&record.cgroup);
-        Ok(())
-    }
-
     /// Writes the first deadline of a container that is about to start.
     pub(super) fn create_lease(&self, record: &Record) -> Result<(), Error> {
         let path = self.lease_path(&record.id);
@@ -77,7 +68,19 @@ impl Runtime {
     }
 
     fn deadline(&self, id: &str) -> Option<BootTime> {
-        let deadline = Lease::open(&self.lease_path(id)).and_then(|lease| lease.read());
-        deadline.ok().filter(|deadline| *deadline != BootTime::NEVER)
+        deadline(&self.lease_path(id))
     }
+}
+
+pub(super) fn deadline(lease: &Path) -> Option<BootTime> {
+    Lease::open(lease).and_then(|lease| lease.read()).ok().filter(|deadline| *deadline != BootTime::NEVER)
+}
+
+/// Ends a fenced container, none of whose processes may run for another moment.
+pub(super) fn kill_fenced(record: &Record, lease: &Path) -> Result<(), Error> {
+    cgroup::kill(&record.cgroup);
+    // On cgroup v1 the processes die only after a thaw, and their supervisor must not freeze them again.
+    Lease::open(lease).and_then(|it| it.write(BootTime::NEVER)).map_err(Error::file("write the lease in", lease))?;
+    cgroup::thaw(&record.cgroup);
+    Ok(())
 }
