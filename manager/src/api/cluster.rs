@@ -180,11 +180,13 @@ pub(super) async fn join_token(
         Role::Worker => &settings.worker_join_secret,
         Role::Manager => &settings.manager_join_secret,
     };
-    let this = find::node(&state, &manager.node.to_string())?;
+    let logged = find::node(&state, &manager.node.to_string())?.description.control_addr;
+    // After a start at a new address, the log has the old one for some seconds.
+    let address = manager.credentials.introduction().machine.map_or(logged, |it| it.address);
     let token = JoinToken::issue(pinned_ca(&state)?, secret, end);
     Ok(pb::GetJoinTokenReply {
         token: token.to_string(),
-        manager_addr: this.description.control_addr.to_string(),
+        manager_addr: address.to_string(),
         expires_ms: token.end().map_or(0, |end| end.0),
     })
 }
