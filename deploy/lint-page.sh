@@ -15,7 +15,7 @@ if [ ! -e "$dir/lib/node_modules/@biomejs/biome" ]; then
 fi
 [ "$*" != --fetch ] || exit 0
 
-test=(--no-cache --quiet --line-length 120 "$PWD/tests/tests/lab/ui/browser.py" "$PWD/tests/bench/picture.py"
+test=(--no-cache --quiet --line-length 120 "$PWD/tests/tests/lab/ui" "$PWD/tests/bench/picture.py"
     "$PWD/tests/tests/lab/shapes/shapes.py" "$PWD/tests/scripts/delay.py" "$PWD/tests/scripts/slow-link.py"
     "$PWD/tests/testdata/surroundings/judge.py" "$PWD/tests/tests/lab/edge" "$PWD/tests/tests/lab/ingress"
     "$PWD/tests/testdata/edge" "$PWD/tests/scripts/projects" "$PWD/tests/testdata/projects")

@@ -94,6 +94,11 @@ impl Connection {
         Self { flags, attendance, client: OnceCell::new() }
     }
 
+    /// Connects as a new command would, but asks the user nothing.
+    pub(crate) fn again(&self) -> Self {
+        Self::new(self.flags.clone(), Attendance::Unattended)
+    }
+
     pub(crate) fn choice(&self) -> Result<Choice, Failure> {
         Choice::of(&self.flags)
     }

@@ -95,7 +95,7 @@ pub(crate) async fn run(daemon: &Connection, command: Command) -> Result<ExitCod
         Command::Doctor(a) => return doctor::run(daemon, &a).await,
         Command::Explain(a) => doctor::explain(&a),
         Command::Support(a) => support::run(&daemon.client_for_diagnosis().await??, &a).await,
-        Command::Ui(a) => crate::ui::serve(daemon.client_for_diagnosis().await??, &a).await,
+        Command::Ui(a) => crate::ui::serve(daemon, &a).await,
         Command::Status(a) => status::run(&daemon.client_for_diagnosis().await??, &a).await,
         Command::Address(verb) => address::run(&client().await?, &verb).await,
         Command::Snapshot(verb) => snapshot::run(&client().await?, &verb).await,

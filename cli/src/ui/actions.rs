@@ -1,6 +1,7 @@
 //! What the page of `shoal ui --write` can change. Each action first tells what it will do, and its command.
 
 use serde::Serialize;
+use sha2::{Digest as _, Sha256};
 use shoal_client::{Client, drain::Drain, request_id, services, snapshots};
 use shoal_docker::text::without_digest;
 use shoal_proto::pb;
@@ -22,7 +23,7 @@ pub(super) enum Action {
 pub(super) struct Plan {
     sentences: Vec<String>,
     command: String,
-    /// The version of the service for which the sentences hold.
+    /// Stands for the state for which the sentences hold.
     version: String,
 }
 
@@ -42,19 +43,23 @@ impl Action {
     /// Changes nothing. `target` is a service, or a host.
     pub(super) async fn plan(self, client: &Client, target: &str) -> Result<Plan, Failure> {
         let (verb, sentences, version) = match self {
-            Self::Drain => ("node update --availability drain", drain_plan(client, target).await?, 0),
+            Self::Drain => {
+                let (sentences, version) = drain_plan(client, target).await?;
+                ("node update --availability drain", sentences, version)
+            }
             Self::Activate => {
-                let sentence = "The host takes new tasks again. Those that have moved away stay where they are.";
-                ("node update --availability active", vec![sentence.to_owned()], 0)
+                let sentence = "The host takes tasks again. Those that wait for a host, and those of global services and of \
+                                services with --rebalance auto, may go there at once.";
+                ("node update --availability active", vec![sentence.to_owned()], String::new())
             }
             Self::Scale(_) | Self::Restart | Self::RollBack | Self::Snapshot => {
                 let found = services::one(client, target).await?;
                 let (verb, sentences) = self.service_plan(&found)?;
-                (verb, sentences, found.version)
+                (verb, sentences, found.version.to_string())
             }
         };
         let count = if let Self::Scale(replicas) = self { format!("={replicas}") } else { String::new() };
-        Ok(Plan { sentences, command: format!("shoal {verb} {target}{count}"), version: version.to_string() })
+        Ok(Plan { sentences, command: format!("shoal {verb} {target}{count}"), version })
     }
 
     fn service_plan(self, found: &pb::Service) -> Result<(&'static str, Vec<String>), Failure> {
@@ -67,7 +72,7 @@ impl Action {
             Self::Scale(replicas) => {
                 let effect = match replicas {
                     0 => "All of its tasks stop, so it answers nobody. Their volumes stay.",
-                    _ if replicas < tasks => "The tasks with the highest numbers stop. Their volumes stay.",
+                    _ if replicas < tasks => "The managers choose the tasks that stop. Their volumes stay.",
                     _ => "The tasks that run are not touched.",
                 };
                 (
@@ -105,6 +110,11 @@ impl Action {
     fn alter(self, spec: &mut pb::ServiceSpec, found: &pb::Service) -> Result<(), Failure> {
         match self {
             Self::Scale(replicas) => *spec = shoal_flags::service::scale(spec.clone().try_into()?, replicas)?.into(),
+            Self::Restart if services::is_paused(found) || found.outdated > 0 => {
+                let why = "not all of its tasks have its newest version, and a restart would give them that; wait for the \
+                           update, or roll it back";
+                return Err(Failure::new(Exit::Conflict, why));
+            }
             Self::Restart => spec.forced = spec.forced.wrapping_add(1),
             Self::RollBack => services::roll_back(spec, &found.earlier, None)?,
             Self::Snapshot | Self::Drain | Self::Activate => {}
@@ -112,9 +122,15 @@ impl Action {
         Ok(())
     }
 
-    /// Returns what to tell the user. A service is changed only if it still has the `version` of the plan.
+    /// Returns what to tell the user. Nothing is changed unless the plan still has this `version`.
     pub(super) async fn run(self, client: &Client, target: &str, version: &str) -> Result<Vec<String>, Failure> {
         let availability = match self {
+            Self::Drain if drain_plan(client, target).await?.1 != version => {
+                return Err(Failure::new(
+                    Exit::Conflict,
+                    "the drain would stop other tasks by now; look at it, and try again",
+                ));
+            }
             Self::Drain => pb::Availability::Drain,
             Self::Activate => pb::Availability::Active,
             Self::Snapshot => return snapshot(client, target).await,
@@ -132,7 +148,8 @@ impl Action {
         };
         let (node, availability) = (target.to_owned(), availability.into());
         let request = pb::UpdateNodeRequest { node, availability, request_id: request_id(), ..Default::default() };
-        Ok(accepted(client.control().update_node(request).await?.into_inner().warnings))
+        let pb::UpdateNodeReply { stopped, warnings } = client.control().update_node(request).await?.into_inner();
+        Ok(accepted(stopped.iter().map(stops).chain(warnings).collect()))
     }
 }
 
@@ -143,12 +160,19 @@ fn accepted(warnings: Vec<String>) -> Vec<String> {
         .collect()
 }
 
-async fn drain_plan(client: &Client, node: &str) -> Result<Vec<String>, Failure> {
-    let stops =
-        Drain::plan(client, node).await?.stops(false).into_iter().map(|it| format!("{} stops: {}.", it.name, it.why));
-    let first =
-        "The host takes no new tasks. Its replicas move to other hosts, and stay if none can take them.".to_owned();
-    Ok([first].into_iter().chain(stops).collect())
+fn stops(task: &pb::StoppedTask) -> String {
+    format!("{} stops: {}.", task.name, task.why)
+}
+
+/// The sentences, and a digest of the tasks that stop.
+async fn drain_plan(client: &Client, node: &str) -> Result<(Vec<String>, String), Failure> {
+    let stopped = Drain::plan(client, node).await?.stops(false);
+    let digest =
+        stopped.iter().fold(Sha256::new(), |digest, task| digest.chain_update(task.id.to_be_bytes())).finalize();
+    let first = "The host takes no new tasks. Its replicas move to other hosts, and stay if none can take them. Its standalone \
+                 containers run on.";
+    let version = String::from_iter(digest.iter().map(|byte| format!("{byte:02x}")));
+    Ok(([first.to_owned()].into_iter().chain(stopped.iter().map(stops)).collect(), version))
 }
 
 async fn snapshot(client: &Client, service: &str) -> Result<Vec<String>, Failure> {

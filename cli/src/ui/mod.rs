@@ -6,9 +6,12 @@
 //! `--write`, and must come from the page itself.
 
 mod actions;
+mod browser;
+mod link;
+mod live;
+mod logs;
 mod networks;
 mod service;
-mod streams;
 
 use axum::{
     body::Body,
@@ -22,11 +25,16 @@ use sha2::{Digest as _, Sha256};
 use shoal_client::{Client, networks::ipam};
 use shoal_flags::args::diagnosis::Ui;
 use shoal_proto::pb;
-use std::{convert::Infallible, net::Ipv4Addr, sync::Arc};
-use tokio::{net::TcpListener, sync::Semaphore};
+use std::{convert::Infallible, net::Ipv4Addr, sync::Arc, time::Duration};
+use tokio::{net::TcpListener, sync::Semaphore, time::timeout};
+use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
 
-use self::actions::Action;
+use self::{
+    actions::Action,
+    link::{Link, no_answer},
+};
 use crate::{
+    connection::Connection,
     failure::{Exit, Failure},
     out,
 };
@@ -50,23 +58,34 @@ const HEADERS: [(header::HeaderName, &str); 4] = [
     (header::CACHE_CONTROL, "no-store"),
 ];
 const CHANGE: &str = "api/change";
+const LIVE: &str = "api/live";
+/// The most HTTP connections, and the most open pages.
 const CONNECTIONS: usize = 64;
+/// A request that waits longer would keep one of the six connections that all tabs share.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 struct Server {
-    client: Client,
+    link: Link,
+    pages: Arc<Semaphore>,
     token: String,
     may_write: bool,
 }
 
 /// Serves the page until the user presses Ctrl-C.
-pub(crate) async fn serve(client: Client, a: &Ui) -> Result<(), Failure> {
+pub(crate) async fn serve(daemon: &Connection, a: &Ui) -> Result<(), Failure> {
+    let client = daemon.client_for_diagnosis().await??;
     // On a worker, or for a user without rights, fail now instead of serving an empty page.
     client.diagnosis().list_findings(pb::ListFindingsRequest {}).await?;
     let port = a.port.unwrap_or(0);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).await;
     let listener =
         listener.map_err(|e| Failure::new(Exit::Conflict, format!("cannot listen at 127.0.0.1:{port}: {e}")))?;
-    let server = Arc::new(Server { client, token: format!("{:032x}", rand::random::<u128>()), may_write: a.write });
+    let server = Arc::new(Server {
+        link: Link::new(daemon, client),
+        pages: Arc::new(Semaphore::new(CONNECTIONS)),
+        token: format!("{:032x}", rand::random::<u128>()),
+        may_write: a.write,
+    });
     out::line(format!("http://{}/{}/", listener.local_addr()?, server.token))?;
     let changes = if a.write { " and can change services and hosts in your name," } else { "" };
     out::note(format!("Open this link. Whoever has it sees what you see,{changes} until you press ctrl-C."));
@@ -82,18 +101,21 @@ async fn accept(listener: TcpListener, server: Arc<Server>) -> std::io::Result<(
         let (stream, server) = (listener.accept().await?.0, Arc::clone(&server));
         stream.set_nodelay(true)?;
         tokio::spawn(async move {
-            let (_permit, server) = (permit, &*server);
+            let (_permit, server) = (permit, &server);
             let service = service_fn(|request| async move { Ok::<_, Infallible>(server.answer(request).await) });
             // A browser may close a connection at any time.
-            let _ =
-                http1::Builder::new().timer(TokioTimer::new()).serve_connection(TokioIo::new(stream), service).await;
+            let _ = http1::Builder::new()
+                .timer(TokioTimer::new())
+                .serve_connection(TokioIo::new(stream), service)
+                .with_upgrades()
+                .await;
         });
     }
     Ok(())
 }
 
 impl Server {
-    async fn answer(&self, request: Request<Incoming>) -> Response {
+    async fn answer(self: &Arc<Self>, request: Request<Incoming>) -> Response {
         let (request, _) = request.into_parts();
         let host = request.headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let mut response = match admitted(host, request.uri.path(), &self.token) {
@@ -101,6 +123,7 @@ impl Server {
             Some(path) if is_foreign(host, path, request.headers.get(header::ORIGIN)) => {
                 refusal(StatusCode::FORBIDDEN, "only the page of 'shoal ui' itself may send this request")
             }
+            Some(LIVE) => self.open_page(Request::from_parts(request.clone(), ())),
             Some(path) => {
                 let answer = self.route(&request.method, path, request.uri.query().unwrap_or_default()).await;
                 answer.unwrap_or_else(|failure| refusal(status(failure.exit), &failure.message))
@@ -110,18 +133,38 @@ impl Server {
         response
     }
 
+    fn open_page(self: &Arc<Self>, request: Request<()>) -> Response {
+        let Ok(permit) = Arc::clone(&self.pages).try_acquire_owned() else {
+            return refusal(StatusCode::SERVICE_UNAVAILABLE, "too many pages are open");
+        };
+        let Ok(response) = create_response_with_body(&request, Body::empty) else {
+            return refusal(StatusCode::BAD_REQUEST, "expected a WebSocket");
+        };
+        let server = Arc::clone(self);
+        tokio::spawn(async move {
+            if let Ok(connection) = hyper::upgrade::on(request).await {
+                live::serve(connection, &server.link, server.may_write).await;
+            }
+            drop(permit);
+        });
+        response
+    }
+
     async fn route(&self, method: &Method, path: &str, query: &str) -> Result<Response, Failure> {
+        // A user waits for these, and they may take long. A change must not be cut off.
+        if method == Method::POST || path == "api/network-hosts" {
+            return self.ask(self.link.client(), method, path, query).await;
+        }
+        let answer = self.link.with(|client| self.ask(client, method, path, query));
+        timeout(ANSWER_TIMEOUT, answer).await.unwrap_or_else(|_| Err(no_answer()))
+    }
+
+    async fn ask(&self, client: Client, method: &Method, path: &str, query: &str) -> Result<Response, Failure> {
         let value = |key: &str| {
             form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == key).map(|(_, value)| value.into_owned())
         };
         let text = |key| value(key).unwrap_or_default();
-        let client = self.client.clone();
         Ok(match (method.as_str(), path) {
-            ("GET", "api/live") => streams::live(client, self.may_write),
-            ("GET", "api/logs") => match value("container") {
-                Some(container) => streams::container_logs(client, container, text("node")),
-                None => streams::service_logs(client, text("service")),
-            },
             ("GET", "api/tasks") => {
                 let request = pb::GetOverviewRequest { service: text("service"), node: text("node"), is_brief: false };
                 json(StatusCode::OK, &client.diagnosis().get_overview(request).await?.into_inner().tasks)
@@ -169,7 +212,7 @@ fn admitted<'a>(host: &str, path: &'a str, token: &str) -> Option<&'a str> {
     (has_token && ["127.0.0.1", "localhost"].contains(&name) && port.parse::<u16>().is_ok()).then_some(rest)
 }
 
-/// Whether another page has sent a request. A browser names the origin of each POST, so a change without one is refused too.
+/// Whether another page has sent a request. A browser names the origin of each POST and WebSocket, so a change without one is refused too.
 fn is_foreign(host: &str, path: &str, origin: Option<&HeaderValue>) -> bool {
     origin.map_or(path == CHANGE, |origin| *origin != format!("http://{host}"))
 }

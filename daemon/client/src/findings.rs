@@ -58,7 +58,12 @@ pub async fn last_words(client: &Client, service: &str, spec_version: u64) -> St
 }
 
 fn text(line: Vec<u8>) -> String {
-    shoal_common::text::cut(String::from_utf8_lossy(&line).trim_end().to_owned(), LINE_MAX_BYTES)
+    shoal_common::text::cut(visible(&line).trim_end().to_owned(), LINE_MAX_BYTES)
+}
+
+/// A line of a program's output, without its codes for a terminal.
+pub fn visible(line: &[u8]) -> String {
+    anstream::adapter::strip_str(&String::from_utf8_lossy(line)).to_string()
 }
 
 async fn task_lines(client: &Client, task: &str, count: u32) -> Result<Vec<Vec<u8>>, Status> {

@@ -1,6 +1,7 @@
 //! Reads and changes services.
 
 use shoal_common::ServiceId;
+use shoal_common::service::UpdateState;
 use shoal_proto::pb;
 use tonic::{Code, Status};
 
@@ -23,6 +24,11 @@ pub async fn named(client: &Client, names: &[String]) -> Result<Vec<pb::Service>
 pub async fn one(client: &Client, name: &str) -> Result<pb::Service, Status> {
     let found = list(client, &[name.to_owned()]).await?.into_iter().next();
     found.ok_or_else(|| Status::not_found(format!("there is no service {name}")))
+}
+
+/// Whether its last update has failed, and was not undone. A forced update would then resume that.
+pub fn is_paused(service: &pb::Service) -> bool {
+    service.update.as_ref().and_then(|it| it.state.parse().ok()).is_some_and(UpdateState::is_paused)
 }
 
 /// Reads the service, changes its spec, and writes it back if nobody else has changed it since. Returns its name too.

@@ -58,7 +58,7 @@ pub fn findings(it: &ClusterSnapshot, rights: Rights<'_>) -> Vec<pb::Finding> {
 }
 
 pub fn findings_and_notes(it: &ClusterSnapshot, rights: Rights<'_>) -> (Vec<pb::Finding>, Vec<pb::Finding>) {
-    let are_most_silent = it.state.are_most_silent();
+    let are_most_silent = it.state.census().are_most_silent();
     let mut found = Findings { it, rights, are_most_silent, all: Vec::new() };
     found.managers();
     found.outage();
@@ -253,8 +253,8 @@ impl Findings<'_> {
 
     fn outage(&mut self) {
         if self.are_most_silent {
-            let hosts = || self.it.state.nodes.values().filter(|node| !node.is_gone());
-            let (silent, all) = (hosts().filter(|node| node.liveness == Liveness::Down).count(), hosts().count());
+            let census = self.it.state.census();
+            let (silent, all) = (census.silent_with_latest(), census.silent_with_latest() + census.heard);
             let message = format!("{silent} of {all} hosts send no heartbeats, so their tasks are not replaced");
             self.add(Code::MostHostsSilent, None, "", message);
         }

@@ -216,12 +216,15 @@ fn service(state: &State, service: &Service, stack: &str) -> pb::ServiceSummary 
         Mode::Replicated { .. } => "replicated",
         Mode::Global => "global",
     };
+    let serving = || state.tasks_of_service(service.id).filter(|task| task.is_serving());
+    // After a failed update, no task may have the image of the spec.
+    let newest = serving().max_by_key(|task| task.spec_version);
     pb::ServiceSummary {
         name: service.spec.name.to_string(),
         stack: stack.to_owned(),
-        image: service.spec.container.image.clone(),
+        image: newest.map_or(&service.spec.container.image, |task| &task.spec.container.image).clone(),
         mode: mode.to_owned(),
-        running: count(state.tasks_of_service(service.id).filter(|task| task.is_serving()).count()),
+        running: count(serving().count()),
         wanted: wanted_slots(state, service),
         completed: completed(state, service),
         networks: once_each(network_names(state, service.specs().flat_map(|it| &it.networks).map(|it| it.network))),

@@ -2,39 +2,51 @@
 
 const NO_SERVER = 'shoal ui does not answer. If it has ended, start it again and open its new link.';
 
+const RECONNECT_MS = 1000;
+
+/** The page's one lasting connection. @type {WebSocket | undefined} */
+let socket;
+/** The log that the page shows, and a number that tells its messages from those of an earlier one. */
+let wish = { number: 0 };
+
 /**
- * Follows the cluster for as long as the page is open. After each `open`, the events start over.
+ * Follows the cluster for as long as the page is open. After each `open`, the events and the log start over.
  * @param {object} on
  * @param {() => void} on.open
- * @param {(mayWrite: boolean) => void} on.settings
+ * @param {(settings: {MayWrite: boolean}) => void} on.settings
  * @param {(overview: Overview) => void} on.overview
- * @param {(events: ClusterEvent[]) => void} on.events
+ * @param {(batch: {Events: ClusterEvent[], Omitted: number}) => void} on.events
+ * @param {(news: LogNews) => void} on.log
  * @param {(message: string) => void} on.trouble
  */
 export function followCluster(on) {
-  const source = listen('api/live', on);
-  source.addEventListener('settings', (event) => on.settings(JSON.parse(event.data).MayWrite));
-  source.addEventListener('overview', (event) => on.overview(JSON.parse(event.data)));
-  source.addEventListener('events', (event) => on.events(JSON.parse(event.data)));
+  socket = new WebSocket('api/live');
+  socket.addEventListener('open', () => {
+    on.open();
+    sendWish();
+  });
+  socket.addEventListener('message', (event) => {
+    /** @type {[keyof typeof on, any]} */
+    const [kind, data] = JSON.parse(event.data);
+    if (kind !== 'log' || data.Number === wish.number) on[kind](data);
+  });
+  socket.addEventListener('close', () => {
+    on.trouble(NO_SERVER);
+    setTimeout(() => followCluster(on), RECONNECT_MS);
+  });
 }
 
 /**
- * Follows logs until they end, or until the returned function is called. After each `open`, the lines start over.
- * @param {Record<string, string>} query
- * @param {object} on
- * @param {() => void} on.open
- * @param {(line: LogLine) => void} on.line
- * @param {(message: string) => void} on.trouble
- * @param {() => void} on.end
+ * Follows these logs in place of the last ones, from their last lines on.
+ * @param {Record<string, string> | undefined} query
  */
-export function followLogs(query, on) {
-  const source = listen(`api/logs?${new URLSearchParams(query)}`, on);
-  source.addEventListener('line', (event) => on.line(JSON.parse(event.data)));
-  source.addEventListener('end', () => {
-    source.close();
-    on.end();
-  });
-  return () => source.close();
+export function followLogs(query) {
+  wish = { ...query, number: wish.number + 1 };
+  sendWish();
+}
+
+function sendWish() {
+  if (socket?.readyState === WebSocket.OPEN) socket.send(JSON.stringify(Object.keys(wish).length > 1 ? wish : null));
 }
 
 /**
@@ -111,18 +123,6 @@ export function trace(from, to) {
 }
 
 /**
- * @param {string} url
- * @param {{open: () => void, trouble: (message: string) => void}} on
- */
-function listen(url, on) {
-  const source = new EventSource(url);
-  source.addEventListener('open', on.open);
-  source.addEventListener('trouble', (event) => on.trouble(JSON.parse(event.data).Message));
-  source.addEventListener('error', () => on.trouble(NO_SERVER));
-  return source;
-}
-
-/**
  * @param {string} method
  * @param {string} url
  */
@@ -130,7 +130,7 @@ async function request(method, url) {
   try {
     const response = await fetch(url, { method });
     const body = await response.json();
-    return response.ok ? { value: body } : { error: String(body.Message) };
+    return response.ok ? { value: body } : { error: String(body.Message), isGone: response.status === 404 };
   } catch {
     return { error: NO_SERVER };
   }

@@ -1,9 +1,9 @@
 // What has happened in the cluster, newest first, as sentences.
 
 import { h } from './dom.js';
-import { clock, shortDigest } from './format.js';
+import { clock, count, shortDigest } from './format.js';
 import { matches } from './model.js';
-import { card, filterBox, heading, table } from './parts.js';
+import { card, filterBox, heading, note, table } from './parts.js';
 
 /** Attributes that the sentence or another column has. */
 const REPEATED = /^(name=|shoal\.user=|com\.docker\.swarm\.)/;
@@ -34,7 +34,7 @@ const ENDS = { shutdown: 'was shut down', failed: 'has failed', complete: 'has c
 const PASSING = /^(new|pending|assigned|accepted|preparing|ready|starting)$/;
 
 /** @param {State} state */
-export function eventsPage({ route, events }) {
+export function eventsPage({ route, events, omittedEvents }) {
   const found = events
     .filter((event) => route.filter || !isRoutine(event))
     .filter((event) => matches(route.filter, event.Kind, event.Name, event.Action, predicate(event), ...pairs(event)))
@@ -44,8 +44,10 @@ export function eventsPage({ route, events }) {
     Event: sentence,
     User: (event) => event.Attributes['shoal.user'],
   });
+  const omitted =
+    omittedEvents > 0 && note(`${count(omittedEvents, 'event')} are not listed. See shoal events --since.`);
   const about = route.filter ? 'Newest first' : 'Newest first. A filter also finds the single steps of tasks.';
-  return [heading('Events', about, filterBox(route, 'Filter events')), card('', rows)];
+  return [heading('Events', about, filterBox(route, 'Filter events')), card('', rows, omitted)];
 }
 
 /**

@@ -1,7 +1,7 @@
 // What `shoal doctor` finds: each cause with its remedy, and its effects beneath it.
 
 import { h } from './dom.js';
-import { count, facts, number } from './format.js';
+import { clock, count, facts, number } from './format.js';
 import { byCause, findingTone, matches } from './model.js';
 import { badge, card, command, filterBox, heading, hostLink, link, MAX_ROWS, mark, note, omitted } from './parts.js';
 
@@ -46,8 +46,9 @@ export function findingsCard(overview, concerns) {
 /**
  * The state of the whole cluster in a sentence, or in one for each of its worst faults.
  * @param {Overview} overview
+ * @param {boolean} isLive
  */
-export function verdict(overview) {
+export function verdict(overview, isLive) {
   const causes = byCause(overview.Findings);
   const items = causes.slice(0, MAX_ON_MAP).map(({ cause, effects }) => {
     const hit = [...new Set(effects.map(({ Object: name }) => name).filter(Boolean))];
@@ -62,7 +63,14 @@ export function verdict(overview) {
     return h('li', { class: tone }, mark(tone), h('p', {}, sentence), details);
   });
   const more = causes.length > MAX_ON_MAP && link({ page: 'findings' }, `${number(causes.length - MAX_ON_MAP)} more`);
-  const well = items.length === 0 && h('li.good', {}, mark('good'), h('p', {}, 'Nothing is wrong.'));
+  const well =
+    items.length === 0 &&
+    h(
+      'li.good',
+      {},
+      mark('good'),
+      h('p', {}, isLive ? 'Nothing is wrong.' : `Nothing was wrong at ${clock(overview.TimeMs)}.`),
+    );
   return h('ul.card.state', { 'aria-label': 'State' }, well, items, more && h('li', {}, more));
 }
 

@@ -4,7 +4,7 @@ import { changePanel, hostButtons } from './changes.js';
 import { h } from './dom.js';
 import { findingsCard } from './findings.js';
 import { count, facts, number } from './format.js';
-import { hostStatus, pathStatus, probeStatus, selectHosts, worstFirst } from './model.js';
+import { hasEnded, hostStatus, pathStatus, probeStatus, selectHosts, worstFirst } from './model.js';
 import { badge, card, filterBox, heading, link, MAX_ROWS, table, terms } from './parts.js';
 import { tasksCard } from './tasks.js';
 import { meter, usageCard } from './usage.js';
@@ -57,7 +57,7 @@ export function hostPage(state, overview) {
   return [
     heading(
       host.Name,
-      `A host with ${count(host.Tasks, 'task')}`,
+      contents(state.tasks.value, host),
       hostButtons(state, host),
       filterBox(state.route, 'Filter tasks'),
     ),
@@ -68,6 +68,21 @@ export function hostPage(state, overview) {
     tasksCard(state, overview),
     paths.length > 0 && card('Probes', probes),
   ];
+}
+
+/**
+ * @param {Task[] | undefined} all What the user may see on the host.
+ * @param {Host} host
+ */
+function contents(all, host) {
+  if (!all) return 'A host';
+  const live = all.filter((task) => !hasEnded(task));
+  const tasks = live.filter(({ Service }) => Service).length;
+  return facts(
+    `A host with ${count(tasks, 'task')}`,
+    live.length > tasks && count(live.length - tasks, 'standalone container'),
+    host.Tasks > tasks && `${number(host.Tasks - tasks)} more that you may not see`,
+  );
 }
 
 /**

@@ -2,7 +2,7 @@
 
 import { h } from './dom.js';
 import { clock, compareNames, count, number } from './format.js';
-import { worstFirst } from './model.js';
+import { isOld, worstFirst } from './model.js';
 import { badge, hostLink, note, table } from './parts.js';
 import { amend } from './route.js';
 import { checkHosts } from './store.js';
@@ -16,7 +16,7 @@ const MAX_DIFFERENCES = 20;
  * @param {State} state
  * @param {Overview} overview
  */
-export function kernelsCard({ route, check }, overview) {
+export function kernelsCard({ route, check, nowMs }, overview) {
   const isBusy = check !== undefined && !check.timeMs;
   const host = h('input', {
     name: 'host',
@@ -40,7 +40,12 @@ export function kernelsCard({ route, check }, overview) {
   const content = check?.value
     ? (results(check.value, route.name, overview) ?? note(none, ' A host gets it with its first container there.'))
     : note(check?.error ?? waiting);
-  return h('section.card.kernels', { key: 'kernels' }, h('h2', {}, 'Hosts', time, form), content);
+  return h(
+    'section.card.kernels',
+    { key: 'kernels', 'data-stale': isOld(check?.timeMs, nowMs) },
+    h('h2', {}, 'Hosts', time, form),
+    content,
+  );
 }
 
 /**
@@ -66,7 +71,7 @@ function results({ Hosts, Unchecked }, network, overview) {
     Kernel: (host) => badge(status(host)),
     ...(hosts.some(({ VTEP }) => VTEP) ? ofOverlay : {}),
   });
-  const explanations = hosts.map((host) => explanation(host, network));
+  const explanations = hosts.map((host) => explanation(host, network, overview));
   return h(
     'div',
     {},
@@ -84,7 +89,15 @@ function status({ KernelAgrees, Differences = [] }) {
   if (KernelAgrees === null) return { tone: 'warn', text: 'unknown' };
   return KernelAgrees
     ? { tone: 'good', text: 'agrees' }
-    : { tone: 'bad', text: count(Differences.length, 'difference') };
+    : { tone: 'bad', text: Differences.every(isFault) ? 'has a fault' : count(Differences.length, 'difference') };
+}
+
+/**
+ * Whether the line is a sentence about something that no command mends.
+ * @param {string} line
+ */
+function isFault(line) {
+  return line.startsWith('# ');
 }
 
 /** @param {Entries | undefined} counts */
@@ -97,17 +110,24 @@ function entries(counts) {
 /**
  * @param {Checked} host
  * @param {string} network
+ * @param {Overview} overview
  */
-function explanation({ name, Error: error, Differences = [] }, network) {
+function explanation({ name, Error: error, Differences = [] }, network, { Hosts }) {
   const host = h('b', {}, name);
   if (error) return h('div.differences', { key: name }, h('p', {}, host, `: ${error}`));
   if (Differences.length === 0) return undefined;
-  const more = Differences.length - MAX_DIFFERENCES;
+  const named = (/** @type {string} */ id) => Hosts.find(({ Id }) => Id === id)?.Name ?? id;
+  const faults = Differences.filter(isFault).map((line) =>
+    h('p', {}, host, `: ${line.slice(2).replace(/node-\d+/g, named)}`),
+  );
+  const commands = Differences.filter((line) => !isFault(line));
+  const more = commands.length - MAX_DIFFERENCES;
   return h(
     'div.differences',
     { key: name },
-    h('p', {}, host, ' would agree after these commands:'),
-    h('div.output', {}, h('samp', {}, Differences.slice(0, MAX_DIFFERENCES).join('\n'))),
+    faults,
+    commands.length > 0 && h('p', {}, host, ' would agree after these commands:'),
+    commands.length > 0 && h('div.output', {}, h('samp', {}, commands.slice(0, MAX_DIFFERENCES).join('\n'))),
     more > 0 &&
       h('p.muted', {}, h('code', {}, `shoal network inspect ${network}`), ` also lists the other ${number(more)}.`),
   );

@@ -5,11 +5,6 @@ import { clock, colour } from './format.js';
 import { matches } from './model.js';
 import { badge, heading, link, note } from './parts.js';
 import { amend } from './route.js';
-import { openLog } from './store.js';
-
-/** Colours and cursor movements of a terminal (ECMA-48, 5.4), which would show as noise. */
-// biome-ignore lint/suspicious/noControlCharactersInRegex: these sequences begin with one
-const CONTROL_SEQUENCE = /\x1b\[[0-?]*[ -/]*[@-~]/g;
 
 /** Lines never change, and `render` skips a view that it has drawn before. @type {WeakMap<LogLine, View>} */
 const views = new WeakMap();
@@ -45,7 +40,6 @@ export function logCard({ route, log, tasks }) {
       {},
       isOfTask ? `Logs of ${task?.Name ?? route.task}` : 'Logs',
       isOfTask && link({ ...route, task: '' }, 'Show all tasks'),
-      log.hasEnded && h('button.plain', { onclick: openLog }, 'Follow again'),
       search,
       badge(logStatus(log)),
     ),
@@ -72,7 +66,7 @@ function line(entry) {
       { key: entry.key, class: entry.Stderr && 'stderr' },
       h('time', {}, clock(entry.TimeMs)),
       h('span.source', { title: `${entry.Task} on ${entry.Host}`, style: colour(entry.Task) }, entry.Task),
-      h('samp', { title: entry.Stderr && 'standard error' }, entry.Text.replace(CONTROL_SEQUENCE, '')),
+      h('samp', { title: entry.Stderr && 'standard error' }, entry.Text),
     );
   views.set(entry, view);
   return view;

@@ -35,7 +35,7 @@ export function mapPage(state, overview) {
   );
   const top = heading('Cluster', summary, filterBox(route, 'Filter hosts, services, networks'));
   return [
-    h('div.picture', {}, top, verdict(overview), picture(state, overview)),
+    h('div.picture', {}, top, verdict(overview, !state.trouble && !state.isLate), picture(state, overview)),
     tracePanel(state),
     h('div.lists', {}, failedProbes(route, overview), networks(route, overview), floating(route, overview)),
   ];

@@ -11,7 +11,7 @@ import { meter } from './usage.js';
 
 /** With more hosts, their names are set upright and tasks lose their numbers. */
 const MAX_WIDE_HOSTS = 8;
-const MAX_WIDE_HOSTS_ON_PHONE = 3;
+const MAX_WIDE_HOSTS_ON_PHONE = 1;
 /** The networks with the most services get a rail. */
 const MAX_RAILS = 8;
 const MAX_RAILS_ON_PHONE = 3;

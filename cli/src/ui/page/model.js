@@ -9,6 +9,8 @@ import { compareNames, count, number } from './format.js';
  */
 export const TONES = ['bad', 'warn', 'busy', 'good', 'idle'];
 
+const FRESH_MS = 10000;
+
 /** A state that is not listed is on its way to `running`. @type {Record<string, Tone | undefined>} */
 const TASK_TONES = {
   running: 'good',
@@ -29,7 +31,10 @@ const TASK_TONES = {
  */
 export function withFindings(overview) {
   // The name of a task is that of its service, a dot and its slot.
-  const about = groupBy(overview.Findings, (finding) => finding.Object.split('.')[0] || `node:${finding.Host}`);
+  const subject = (/** @type {Finding} */ finding) => finding.Object.split('.')[0] || `node:${finding.Host}`;
+  // A host that only does not reach a broken one is not broken itself.
+  const own = overview.Findings.filter(({ Code, Cause }) => !(Cause && Code.startsWith('Path')));
+  const about = groupBy(own, subject);
   return {
     ...overview,
     Hosts: overview.Hosts.map((host) => ({ ...host, finding: about.get(`node:${host.Name}`)?.[0] })),
@@ -124,6 +129,15 @@ export function clusterStatus({ HasQuorum, Findings, AllFindings }) {
   const hasError = Findings.some((finding) => finding.Severity === 'error');
   const causes = AllFindings - Findings.filter(({ Cause }) => Cause).length;
   return { tone: hasError ? 'bad' : 'warn', text: count(causes, 'finding') };
+}
+
+/**
+ * Whether a result that only the user can renew is too old to count as good.
+ * @param {number | undefined} timeMs
+ * @param {number} nowMs
+ */
+export function isOld(timeMs, nowMs) {
+  return timeMs !== undefined && nowMs - timeMs > FRESH_MS;
 }
 
 /**

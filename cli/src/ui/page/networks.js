@@ -1,5 +1,6 @@
 // The list of networks with the address pools, and the page of one network with the holders of its addresses.
 
+import { contains, normal } from './addresses.js';
 import { h } from './dom.js';
 import { compareNames, count, facts, number } from './format.js';
 import { kernelsCard } from './kernels.js';
@@ -22,19 +23,27 @@ const KINDS = { vip: 'VIP' };
  * @param {Overview} overview
  */
 export function networksPage({ route, pools }, overview) {
-  const filter = filterBox(route, 'Filter names, subnets, VNIs');
+  const filter = filterBox(route, 'Filter names, addresses, VNIs');
   if (!pools.value) return [heading('Networks', '', filter), card('', note(pools.error ?? 'Loading…'))];
   const all = [...groupBy(pools.value.filter(isSubnet), (row) => row.Network).values()];
   const isFound = (/** @type {PoolRow} */ { Network, Subnet, Driver, VNI }) =>
-    matches(route.filter, Network, Subnet, Driver, String(VNI || ''));
+    matches(route.filter, Network, Subnet, Driver, String(VNI || '')) || contains(Subnet, route.filter);
   const found = all.filter((rows) => rows.some(isFound)).sort(([a], [b]) => compareNames(a.Network, b.Network));
   const summaries = new Map(overview.Networks.map((network) => [network.Name, network]));
   const rows = table(found, ([{ Network }]) => Network, {
-    Network: ([{ Network }]) => link({ page: 'network', name: Network }, h('b', {}, Network)),
+    Network: (subnets) => {
+      const [{ Network: name }] = subnets;
+      const filter = subnets.some(({ Subnet }) => Subnet !== route.filter && contains(Subnet, route.filter));
+      return link({ page: 'network', name, filter: filter ? route.filter : '' }, h('b', {}, name));
+    },
     Driver: ([row]) => driver(row, summaries.get(row.Network)),
     VNI: ([{ VNI }]) => VNI > 0 && h('code', {}, VNI),
     Subnets: (subnets) => subnets.map(({ Subnet }) => h('div', {}, h('code', {}, Subnet))),
     Addresses: (subnets) => subnets.map((row) => h('div', {}, usage(row))),
+    Paths: ([{ Network, VNI }]) => {
+      const summary = summaries.get(Network);
+      return VNI > 0 && summary && badge(probeStatus(summary));
+    },
   });
   const overlays = all.filter(([{ VNI }]) => VNI > 0).length;
   return [
@@ -118,7 +127,8 @@ function poolsCard(all) {
  */
 function addressesCard({ route, addresses: { value, error } }, overview) {
   if (!value) return card('Addresses', note(error ?? 'Loading…'));
-  const found = value.Addresses.filter((it) => matches(route.filter, it.Address, it.Kind, it.Holder, it.MAC, it.Node));
+  const filter = normal(route.filter);
+  const found = value.Addresses.filter((it) => matches(filter, it.Address, it.Kind, it.Holder, it.MAC, it.Node));
   const services = new Set(overview.Services.map(({ Name }) => Name));
   const holder = (/** @type {HeldAddress} */ { Kind, Holder }) => {
     const service = Kind === 'vip' ? Holder : Holder.replace(/\..*/, '');
@@ -133,7 +143,10 @@ function addressesCard({ route, addresses: { value, error } }, overview) {
     Host: ({ Node }) => Node && hostLink(overview, Node),
   });
   const kinds = [...groupBy(value.Addresses, ({ Kind }) => KINDS[Kind] ?? Kind)];
-  const totals = facts(...kinds.map(([kind, all]) => count(all.length, kind)));
+  // On a dual-stack network, a holder has two addresses.
+  const holders = (/** @type {HeldAddress[]} */ all) =>
+    new Set(all.map((it) => `${it.Holder} ${it.MAC} ${it.Node}`)).size;
+  const totals = facts(...kinds.map(([kind, all]) => count(holders(all), kind)));
   return h(
     'section.card.holders',
     { key: 'addresses' },

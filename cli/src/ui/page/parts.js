@@ -124,7 +124,7 @@ export function table(items, keyOf, columns) {
   const cells = (/** @type {T} */ item) => entries.map(([title, cell]) => h('td', { 'data-title': title }, cell(item)));
   const rows = items.slice(0, MAX_ROWS).map((item) => h('tr', { key: keyOf(item) }, cells(item)));
   return h(
-    'div',
+    'div.table',
     {},
     h('table.list', {}, h('thead', {}, h('tr', {}, head)), h('tbody', {}, rows)),
     omitted(items.length, MAX_ROWS),

@@ -29,15 +29,17 @@ const PAGES = [
   { page: 'network', tab: 'Networks', view: networkPage },
 ];
 
+/** @type {Status} */
+const OUT_OF_DATE = { tone: 'warn', text: 'Out of date' };
 /** The first page of each tab. */
 const TABS = PAGES.filter((page) => page === PAGES.find(({ tab }) => tab === page.tab));
 
 /** @param {State} state */
 export function shell(state) {
-  const { route, overview, trouble } = state;
+  const { route, overview } = state;
   const { page, tab, view } = pageOf(route);
   const content = overview ? view(state, overview) : [note('Waiting for the cluster…')];
-  const isStale = trouble !== '' || !overview?.HasQuorum;
+  const isStale = troubleOf(state) !== '' || !overview?.HasQuorum;
   return [
     header(state, tab),
     h('div', { role: 'status' }, banner(state)),
@@ -46,9 +48,18 @@ export function shell(state) {
 }
 
 /** @param {State} state */
-export function title({ route, overview }) {
-  const status = overview && clusterStatus(overview);
+export function title(state) {
+  const { route, overview } = state;
+  const status = troubleOf(state) ? OUT_OF_DATE : overview && clusterStatus(overview);
   return `${status && status.tone !== 'good' ? `${status.text} · ` : ''}${pageOf(route).tab} · Shoal`;
+}
+
+/**
+ * Why the page may be out of date. Empty while it is live.
+ * @param {State} state
+ */
+function troubleOf({ trouble, isLate }) {
+  return trouble || (isLate ? 'The manager does not answer in time.' : '');
 }
 
 /** @param {Route} route */
@@ -60,11 +71,13 @@ function pageOf(route) {
  * @param {State} state
  * @param {string} currentTab
  */
-function header({ overview, trouble }, currentTab) {
+function header(state, currentTab) {
+  const { overview } = state;
   const tabs = TABS.map(({ page, tab }) =>
     h('a', { href: href({ page }), 'aria-current': tab === currentTab && 'page' }, tab),
   );
-  const status = overview && !trouble && link({ page: 'findings' }, badge(clusterStatus(overview)));
+  const status =
+    overview && link({ page: 'findings' }, badge(troubleOf(state) ? OUT_OF_DATE : clusterStatus(overview)));
   return h(
     'header',
     {},
@@ -75,7 +88,8 @@ function header({ overview, trouble }, currentTab) {
 }
 
 /** @param {State} state */
-function banner({ overview, trouble }) {
+function banner(state) {
+  const [overview, trouble] = [state.overview, troubleOf(state)];
   if (trouble) {
     const age = overview && h('span.muted', {}, `The page shows the cluster as of ${clock(overview.TimeMs)}.`);
     return h('p.banner.warn', {}, mark('warn'), h('span', {}, trouble), age);

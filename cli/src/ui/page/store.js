@@ -12,12 +12,20 @@ const USAGE_EVERY_MS = 7000;
 /** The same for the pools and for a network's addresses, which may be a megabyte. */
 const ADDRESSES_EVERY_MS = 3000;
 
+/** Data is out of date if it is this much older than the next should be. */
+const GRACE_MS = 4000;
+const OVERVIEW_EVERY_MS = 2000;
+const TICK_MS = 1000;
+
 /** @type {State} */
 const state = {
   route: currentRoute(),
   overview: undefined,
   trouble: '',
+  isLate: false,
+  nowMs: Date.now(),
   events: [],
+  omittedEvents: 0,
   trace: undefined,
   tasks: {},
   usage: {},
@@ -31,9 +39,10 @@ const state = {
 };
 
 let changed = () => {};
-let closeLog = () => {};
 /** When each part of the page's object was last asked for. It is infinite while a request is under way. */
 const asked = { tasks: 0, usage: 0, details: 0, pools: 0, addresses: 0 };
+/** When each part of the page is out of date, by the browser's clock. @type {Map<string, number>} */
+const expiries = new Map();
 let lastKey = 0;
 
 /**
@@ -43,15 +52,22 @@ let lastKey = 0;
 export function start(onChange) {
   changed = () => onChange(state);
   api.followCluster({
-    open: () => update({ events: [] }),
-    settings: (mayWrite) => update({ mayWrite }),
+    open: () => update({ events: [], omittedEvents: 0, log: { ...state.log, lines: [] } }),
+    settings: ({ MayWrite }) => update({ mayWrite: MayWrite }),
     overview: (overview) => {
+      expiries.set('overview', Date.now() + OVERVIEW_EVERY_MS + GRACE_MS);
       update({ overview: withFindings(overview), trouble: '' });
       refresh();
     },
-    events: (events) => update({ events: [...state.events, ...events.map(keyed)].slice(-MAX_EVENTS) }),
+    events: ({ Events, Omitted }) => {
+      const all = [...state.events, ...Events.map(keyed)];
+      const omittedEvents = state.omittedEvents + Omitted + Math.max(0, all.length - MAX_EVENTS);
+      update({ events: all.slice(-MAX_EVENTS), omittedEvents });
+    },
+    log: addToLog,
     trouble: (trouble) => update({ trouble }),
   });
+  setInterval(() => update({}), TICK_MS);
   addEventListener('hashchange', () => enter(currentRoute(), state.route));
   enter(state.route, undefined);
 }
@@ -63,7 +79,7 @@ export async function runTrace() {
   update({ trace: pending });
   if (!pending) return;
   const trace = await api.trace(from, to);
-  if (state.trace === pending) update({ trace });
+  if (state.trace === pending) update({ trace: { ...trace, timeMs: Date.now() } });
 }
 
 /** Checks the hosts of the route's network. Each of them dumps kernel state, so only the user starts this. */
@@ -76,7 +92,8 @@ export async function checkHosts() {
 
 /** @param {Partial<State>} changes */
 function update(changes) {
-  Object.assign(state, changes);
+  const nowMs = Date.now();
+  Object.assign(state, changes, { nowMs, isLate: expiries.values().some((at) => at < nowMs) });
   changed();
 }
 
@@ -98,8 +115,12 @@ function enter(route, previous) {
   const differs = (/** @type {(keyof Route)[]} */ ...fields) => fields.some((f) => route[f] !== previous?.[f]);
   update({ route });
   if (differs('from', 'to')) runTrace();
-  if (differs('page', 'name', 'task')) openLog();
+  if (differs('page', 'name', 'task')) {
+    update({ log: { lines: [], trouble: '', hasEnded: false } });
+    api.followLogs(logQuery(route));
+  }
   if (differs('page', 'name')) {
+    for (const part of Object.keys(asked)) expiries.delete(part);
     update({ tasks: {}, usage: {}, details: {}, pools: {}, addresses: {}, check: undefined, change: undefined });
     Object.assign(asked, { tasks: 0, usage: 0, details: 0, pools: 0, addresses: 0 });
     refresh();
@@ -121,7 +142,7 @@ function refresh() {
 }
 
 /**
- * After a failure, the last value stays beside the error.
+ * After a failure, the last value stays beside the error, and gets out of date.
  * @template {keyof typeof asked} Part
  * @param {Part} part
  * @param {number} everyMs
@@ -135,7 +156,10 @@ async function load(part, everyMs, request) {
   // The user has gone to another page.
   if (state[part] !== before) return;
   asked[part] = Date.now();
-  update({ [part]: { value: before.value, ...answer } });
+  // The next request waits for an overview.
+  if (answer.value) expiries.set(part, Date.now() + everyMs + 2 * OVERVIEW_EVERY_MS + GRACE_MS);
+  if (answer.isGone) expiries.delete(part);
+  update({ [part]: { value: answer.isGone ? undefined : before.value, ...answer } });
 }
 
 /**
@@ -164,28 +188,18 @@ export function dismiss() {
   update({ change: undefined });
 }
 
-/** Follows the logs that the route names, if any, from their last lines on. */
-export function openLog() {
-  closeLog();
-  const query = logQuery(state.route);
-  if (!query) return;
-  /** @type {Log} */
-  const log = { lines: [], trouble: '', hasEnded: false };
-  const change = (/** @type {Partial<Log>} */ changes) => update({ log: Object.assign(log, changes) });
-  change({});
-  closeLog = api.followLogs(query, {
-    open: () => change({ lines: [], trouble: '' }),
-    line: (line) => {
-      // The earlier lines come task by task.
-      let at = log.lines.length;
-      while (at > 0 && log.lines[at - 1].TimeMs > line.TimeMs) at -= 1;
-      log.lines.splice(at, 0, keyed(line));
-      if (log.lines.length > MAX_LOG_LINES) log.lines.shift();
-      changed();
-    },
-    trouble: (trouble) => change({ trouble }),
-    end: () => change({ hasEnded: true }),
-  });
+/** @param {LogNews} news */
+function addToLog({ StartsOver, Line, HasEnded, Trouble }) {
+  const { log } = state;
+  if (StartsOver) log.lines = [];
+  if (Trouble !== undefined) Object.assign(log, { hasEnded: HasEnded, trouble: Trouble });
+  if (Line) {
+    // The earlier lines come task by task.
+    const after = log.lines.findLastIndex(({ TimeMs }) => TimeMs <= Line.TimeMs);
+    log.lines.splice(after + 1, 0, keyed(Line));
+    if (log.lines.length > MAX_LOG_LINES) log.lines.shift();
+  }
+  changed();
 }
 
 /**

@@ -1,7 +1,8 @@
 // The panel beside the map: the two ends, the verdict, and each hop.
 
 import { h } from './dom.js';
-import { count, facts } from './format.js';
+import { clock, count, facts } from './format.js';
+import { isOld } from './model.js';
 import { badge, mark, note, terms } from './parts.js';
 import { amend } from './route.js';
 import { runTrace } from './store.js';
@@ -13,7 +14,7 @@ const HOP_TONES = { ok: 'good', broken: 'bad', unknown: 'warn', unreached: 'idle
 const LEADING_HOPS = 2;
 
 /** @param {State} state */
-export function tracePanel({ route, trace }) {
+export function tracePanel({ route, trace, nowMs }) {
   const form = h(
     'form',
     { onsubmit: (event) => submit(event, route) },
@@ -24,8 +25,14 @@ export function tracePanel({ route, trace }) {
   const clear = h('button.plain', { onclick: () => amend({ from: '', to: '' }) }, 'Clear');
   return h(
     'aside.card.trace',
-    { 'aria-label': 'Trace', 'data-open': Boolean(route.from || route.to) },
-    h('h2', {}, 'Trace', (route.from || route.to) && clear),
+    { 'aria-label': 'Trace', 'data-open': Boolean(route.from || route.to), 'data-stale': isOld(trace?.timeMs, nowMs) },
+    h(
+      'h2',
+      {},
+      'Trace',
+      trace?.timeMs && h('span.muted', {}, `as of ${clock(trace.timeMs)}`),
+      (route.from || route.to) && clear,
+    ),
     form,
     h('div', { 'aria-live': 'polite' }, outcome(route, trace)),
     trace?.value && hops(trace.value),

@@ -218,7 +218,7 @@
 /**
  * The answer to a request. It has neither field while the request is under way.
  * @template T
- * @typedef {{value?: T, error?: string}} Answer
+ * @typedef {{value?: T, error?: string, isGone?: boolean}} Answer
  */
 
 /**
@@ -227,6 +227,7 @@
  * @typedef {T & {key: string}} Keyed
  */
 
+/** @typedef {{StartsOver?: boolean, Line?: LogLine, HasEnded?: boolean, Trouble?: string}} LogNews */
 /** @typedef {{lines: Keyed<LogLine>[], trouble: string, hasEnded: boolean}} Log */
 
 /**
@@ -235,8 +236,11 @@
  * @property {Route} route
  * @property {Overview | undefined} overview
  * @property {string} trouble Why the overview may be out of date. Empty while it is live.
+ * @property {boolean} isLate Whether some data of the page is older than it should be.
+ * @property {number} nowMs
  * @property {Keyed<ClusterEvent>[]} events Oldest first.
- * @property {Answer<Trace> | undefined} trace
+ * @property {number} omittedEvents
+ * @property {(Answer<Trace> & {timeMs?: number}) | undefined} trace
  * @property {Answer<Task[]>} tasks Of the service or host that the page is about.
  * @property {Answer<Usage>} usage Of the same.
  * @property {Answer<ServiceDetails>} details Of the service that the page is about.

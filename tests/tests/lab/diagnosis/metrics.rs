@@ -5,6 +5,7 @@ use shoal_tests::{Lab, Shape, built, eventually, in_lab};
 use std::{collections::BTreeSet, fs, process::Command};
 
 use super::{DETECTION_TIMEOUT, finds, says, serve, sh, shoal};
+use crate::lab::remote::laptop::{LAPTOP, Laptop};
 
 const TOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const SCRAPE: &str = "curl -fsS http://127.0.0.1:9323/metrics";
@@ -141,6 +142,25 @@ fn the_page_works_in_chromium() -> anyhow::Result<()> {
                 .arg(format!("{TOP}/tests/tests/lab/ui/browser.py"))
                 .arg(built()?)
                 .arg(lab.name()),
+        )
+    })
+}
+
+#[test]
+fn the_page_shows_nothing_stale_as_green_and_outlasts_its_manager() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 3, workers: 1 }, |lab| {
+        lab.import("page")?;
+        let laptop = Laptop::with_sshd_on(lab, &["m1", "m2"])?;
+        laptop.sh("shoal context create prod ssh://root@m1 ssh://root@m2")?.success()?;
+        // It ends with its host.
+        laptop.sh("shoal --context prod ui --write >link 2>notes </dev/null &")?.success()?;
+        let url = eventually("the link", DETECTION_TIMEOUT, || laptop.sh("grep http link")?.success())?;
+        succeeds(
+            Command::new("nsenter")
+                .arg(format!("--net=/proc/{}/ns/net", lab.init(LAPTOP)?))
+                .args(["/usr/bin/python3", "-B", &format!("{TOP}/tests/tests/lab/ui/outage.py")])
+                .arg(built()?)
+                .args([lab.name(), url.trim()]),
         )
     })
 }

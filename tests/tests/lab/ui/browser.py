@@ -202,13 +202,18 @@ def deploy(lab):
 def a_request_needs_the_token_and_the_right_host(url):
     link = urlsplit(url)
 
-    def status(path, host):
+    def status(path, host, others=None):
         connection = http.client.HTTPConnection(link.hostname, link.port, timeout=DEADLINE_S)
-        connection.request("GET", path, headers={"Host": host})
+        connection.request("GET", path, headers={"Host": host, **(others or {})})
         with connection.getresponse() as response:
             return response.status
 
-    for path in ["", "api/live"]:
+    # A browser lets any site open a WebSocket, but names that site.
+    socket = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13"}
+    socket["Sec-WebSocket-Key"] = "A" * 22 + "=="
+    for origin, expected in [(f"http://{link.netloc}", 101), ("http://other.example", 403)]:
+        assert status(f"{link.path}api/live", link.netloc, {**socket, "Origin": origin}) == expected
+    for path in ["", "api/pools"]:
         assert status(link.path + path, link.netloc) == 200
         assert status(f"/{path}", link.netloc) == 403
         assert status(f"/{'0' * 32}/{path}", link.netloc) == 403
@@ -316,7 +321,7 @@ def a_network_shows_what_the_kernels_have(lab, page):
     neighbours = json.loads(in_sandbox("m3", f"ip -j neigh show dev {link['ifname']} nud permanent"))
     page.press("nav a[href='#/networks']")
     row = ["front", "overlay · encrypted", str(link["linkinfo"]["info_data"]["id"]), "10.171.0.0/24", "8 of 253"]
-    wait_for("the network", lambda: row in page.rows(".bounded"))
+    wait_for("the network", lambda: row in [cells[:5] for cells in page.rows(".bounded")])
     assert ["10.0.0.0/8", "1", "10.171.0.0/24"] in page.rows(".list")
     page.press("a[href='#/network?name=front']")
     rows = wait_for("its addresses", lambda: page.rows(".holders"))

@@ -276,6 +276,13 @@ async fn restart_each(
 
 /// Starts a service that is stopped, or of which nothing runs. `before` are its tasks.
 async fn give_tasks(client: &Client, typed: &ServiceSpec<String>, before: &[pb::Task]) -> Result<(), Failure> {
+    // The slots of a failed update get their last good version.
+    if typed.job.is_none()
+        && !typed.is_stopped()
+        && services::is_paused(&services::one(client, typed.name.as_str()).await?)
+    {
+        return restart_each(client, typed, before.to_vec(), None).await;
+    }
     // A forced update would repeat a global job on the hosts where it has completed.
     let is_partly_done = typed.starts_once()
         && typed.job.as_ref().is_some_and(|job| job.schedule.is_none())
