@@ -137,14 +137,14 @@ fn a_services_port_answers_on_every_host_and_local_tasks_see_the_client(lab: &La
 }
 
 /// Answers each datagram with its own name and the client's address.
-const ANSWER: &str = r#"
+pub(super) const ANSWER: &str = r#"
     use IO::Socket::INET;
     my $s = IO::Socket::INET->new(LocalPort => 53, Proto => "udp") or die "no socket";
     while ($s->recv(my $asked, 512)) { $s->send("$ARGV[0] " . $s->peerhost) }
 "#;
 
 /// Sends a datagram to ADDRESS:5300 from the given port, and prints the answer if it comes within a second.
-const QUERY: &str = r#"
+pub(super) const QUERY: &str = r#"
     use IO::Socket::INET;
     my $s = IO::Socket::INET->new(LocalPort => $ARGV[1], PeerAddr => $ARGV[0], PeerPort => 5300, Proto => "udp") or die;
     $SIG{ALRM} = sub { exit 1 };

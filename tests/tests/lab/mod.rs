@@ -54,6 +54,7 @@ mod remote;
 mod rootless;
 mod routes;
 mod scripts;
+mod second_faults;
 mod second_writers;
 mod servers;
 mod shapes;

@@ -13,7 +13,7 @@ const WEB: &str = "--no-resolve-image --publish 8080:80 --env RELEASE=one --upda
 
 const CREATE: &str = "shoal service create --no-resolve-image --update-monitor 1s --network blue";
 
-fn sh(lab: &Lab, host: &str, line: &str) -> anyhow::Result<String> {
+pub(super) fn sh(lab: &Lab, host: &str, line: &str) -> anyhow::Result<String> {
     lab.exec(host, ["sh", "-c", &format!("{{ {line}; }} 2>&1")])?.success()
 }
 
@@ -31,7 +31,7 @@ fn serves(lab: &Lab, address: &str, release: &str) -> anyhow::Result<()> {
 }
 
 /// The id of a service's running task on a host.
-fn task_on(lab: &Lab, service: &str, host: &str) -> anyhow::Result<String> {
+pub(super) fn task_on(lab: &Lab, service: &str, host: &str) -> anyhow::Result<String> {
     let tasks = lab.shoal("m1", ["service", "ps", "--format", "json", service])?.json::<Value>()?;
     let task = tasks.iter().find(|task| task["State"] == "running" && task["Node"] == host);
     Ok(task.and_then(|task| task["ID"].as_str()).with_context(|| format!("{tasks:?}"))?.to_owned())
@@ -80,6 +80,8 @@ fn a_cluster_works_again_after_its_only_manager_has_got_a_new_address() -> anyho
         sh(lab, "m1", "ip address flush dev eth0 && ip address add 172.31.0.23/24 dev eth0")?;
         std::fs::write(lab.dir("m1")?.join("daemon.toml"), "advertise-addr = '172.31.0.23'")?;
         lab.lab(["start", "m1"])?.success()?;
+        let join = eventually("the manager answers", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal join-token worker"))?;
+        ensure!(join.contains(" 172.31.0.23:2377"), "{join}");
         let update = "shoal service update --detach --no-resolve-image --env-add RELEASE=two web";
         eventually("the manager takes a change", SETTLE_TIMEOUT, || sh(lab, "m1", update))?;
         serves(lab, "172.31.0.23", "two")
@@ -244,7 +246,7 @@ fn kill(pid: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn drop_input(lab: &Lab, host: &str, matched: &str) -> anyhow::Result<()> {
+pub(super) fn drop_input(lab: &Lab, host: &str, matched: &str) -> anyhow::Result<()> {
     let chain = format!("chain it {{ type filter hook prerouting priority -300; {matched} drop; }}");
     sh(lab, host, &format!("echo 'table inet fault {{ {chain}\n}}' | nft -f -")).map(drop)
 }
@@ -357,7 +359,7 @@ fn a_host_whose_connection_for_assignments_is_lost_opens_another() -> anyhow::Re
 }
 
 /// Moves the host's data directory to a file system that can be frozen, and returns its path.
-fn mount_own_disk(lab: &Lab, host: &str) -> anyhow::Result<String> {
+pub(super) fn mount_own_disk(lab: &Lab, host: &str) -> anyhow::Result<String> {
     let (data, disk) = (lab.data(host)?.display().to_string(), lab.dir(host)?.join("disk"));
     let disk = disk.display();
     lab.lab(["stop", host])?.success()?;
@@ -453,36 +455,6 @@ fn slow_a_task_without_a_health_check_is_replaced_after_a_crash_on_a_disk_that_h
         });
         sh(lab, "w1", &format!("fsfreeze --unfreeze {data}"))?;
         replaced
-    })
-}
-
-#[test]
-fn slow_an_update_keeps_the_last_replica_while_its_disk_hangs() -> anyhow::Result<()> {
-    in_lab(Shape { managers: 1, workers: 1 }, |lab| {
-        let data = mount_own_disk(lab, "w1")?;
-        prepare(lab)?;
-        sh(lab, "m1", "shoal node update --availability pause m1")?;
-        sh(lab, "m1", &format!("shoal service create --name web {WEB}"))?;
-        sh(lab, "m1", "shoal node update --availability active m1")?;
-        let update = "shoal service update --no-resolve-image --update-timeout 20s --env-add RELEASE=two web";
-
-        sh(lab, "w1", &format!("fsfreeze --freeze {data}"))?;
-        let kept = (|| {
-            // A host notices the fault when it next writes.
-            let other = "--name other --no-resolve-image --constraint node.hostname==w1 page idle";
-            sh(lab, "m1", &format!("shoal service create --detach {other}"))?;
-            eventually("w1 is stalled", SETTLE_TIMEOUT, || sh(lab, "m1", "shoal node ls | grep w1 | grep Stalled"))?;
-            let said = sh(lab, "m1", &format!("{update} 2>&1; echo status $?"))?;
-            serves(lab, "172.31.0.11", "one")?;
-            for part in ["web: web.1 stays", "no progress for 20s", "w1 is stalled", "status 5"] {
-                ensure!(said.contains(part), "{said}");
-            }
-            Ok(())
-        })();
-        sh(lab, "w1", &format!("fsfreeze --unfreeze {data}"))?;
-        kept?;
-        sh(lab, "m1", update)?;
-        serves(lab, "172.31.0.11", "two")
     })
 }
 
