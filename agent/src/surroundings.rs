@@ -20,7 +20,7 @@ use crate::{Host, containers, name_servers, network::progress::Converged};
 
 /// How often conditions are checked, which costs one system call.
 const CONDITIONS_EVERY: Duration = Duration::from_secs(2);
-/// How often links and routes are read, which costs a full dump of each.
+/// How often links and routes are read, which costs a full dump of each, and how often the disk is tried.
 const NETWORK_EVERY: Duration = Duration::from_secs(10);
 
 /// The changing part of a host's description. Each change starts a new session, and costs an entry of the Raft log.
@@ -74,6 +74,8 @@ pub(crate) async fn follow(
         let mut now = known.borrow().clone();
         if network_read.elapsed() >= NETWORK_EVERY {
             network_read = Instant::now();
+            let store = host.store().clone();
+            tokio::task::spawn_blocking(move || store.touch());
             match host.kernel().host_facts(vtep).await {
                 Ok(facts) => {
                     now.routes = name_servers::among(&facts.routes, &facts.subnets, host.resolver().resolv_conf());

@@ -30,7 +30,9 @@ const HEAD_START: Duration = Duration::from_millis(2_500);
 const END_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(super) async fn run(config: &Config) -> anyhow::Result<()> {
-    let mut daemon = std::pin::pin!(end_daemon(config).fuse());
+    // The lock keeps a new daemon from starting the containers again.
+    let mut lock = None;
+    let mut daemon = std::pin::pin!(end_daemon(config, &mut lock).fuse());
     let _ = timeout(HEAD_START, &mut daemon).await;
     let stop = shoal_agent::shut_down_without_daemon(&config.data_dir, &config.run_dir, Path::new(OWN_PROGRAM));
     let mut stop = std::pin::pin!(stop);
@@ -45,9 +47,12 @@ pub(super) async fn run(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Asks the daemon to shut the host down, and returns when there is none.
-async fn end_daemon(config: &Config) {
+async fn end_daemon(config: &Config, lock: &mut Option<Flock<File>>) {
     let mut asked = None;
-    while is_locked(&config.data_dir.join(LOCK)) {
+    while let Ok(file) = File::open(config.data_dir.join(LOCK))
+        && let Err((_, Errno::EWOULDBLOCK)) =
+            Flock::lock(file, FlockArg::LockExclusiveNonblock).map(|it| lock.replace(it))
+    {
         // A daemon that is just starting has no socket yet.
         if let Some(daemon) = listener(&config.socket).await.filter(|daemon| asked != Some(*daemon)) {
             asked = Some(daemon);
@@ -57,11 +62,6 @@ async fn end_daemon(config: &Config) {
         }
         sleep(LOOK_AGAIN).await;
     }
-}
-
-fn is_locked(path: &Path) -> bool {
-    let lock = |file| Flock::lock(file, FlockArg::LockExclusiveNonblock);
-    File::open(path).is_ok_and(|file| matches!(lock(file), Err((_, Errno::EWOULDBLOCK))))
 }
 
 /// The process that listens at a socket.

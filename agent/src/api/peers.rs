@@ -1,15 +1,13 @@
 //! The `NodePeers` service, by which other hosts tell this one what its assignment cannot.
 
 use shoal_common::NodeId;
-use shoal_proto::{
-    convert::serving,
-    pb::{self, node_peers_server},
-};
+use shoal_proto::pb::{self, node_peers_server};
 use shoal_rt::{Boxed, Peer};
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
 use crate::Host;
+use crate::corrections::serving;
 
 pub fn peers_service(host: Host) -> Boxed<node_peers_server::NodePeersServer<Peers>> {
     Boxed::new(node_peers_server::NodePeersServer::new(Peers { host }))
@@ -66,11 +64,13 @@ impl node_peers_server::NodePeers for Peers {
         &self,
         request: Request<pb::ReportServingRequest>,
     ) -> Result<Response<pb::ReportServingReply>, Status> {
-        let caller = caller(&request)?;
-        let serving = serving(request.into_inner()).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if !self.host.learn_serving(caller, serving) {
+        let (caller, report) = (caller(&request)?, request.into_inner());
+        let reads_reply = report.is_whole;
+        let is_taken =
+            serving::learn(&self.host, caller, report).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        if !is_taken && !reads_reply {
             return Err(Status::failed_precondition("this host follows a manager"));
         }
-        Ok(Response::new(pb::ReportServingReply {}))
+        Ok(Response::new(pb::ReportServingReply { own: serving::report(&self.host), has_manager: !is_taken }))
     }
 }

@@ -4,7 +4,7 @@
 //! Corrections are only in memory, and the stored assignment stays the managers' own.
 
 mod peers;
-mod serving;
+pub(crate) mod serving;
 
 use shoal_common::assignment::{
     Assignment,

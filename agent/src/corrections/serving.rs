@@ -1,16 +1,19 @@
-//! Tells other hosts which tasks serve here, while no manager passes that on.
+//! Tells other hosts which tasks serve here, and learns the same of them, while no manager passes that on.
 
 use shoal_common::{
-    NodeId, Vtep,
+    Invalid, NodeId, Vtep,
     assignment::{
         Assignment,
         backends::{Serving, differences, serving},
     },
 };
-use shoal_proto::convert::serving_report;
+use shoal_proto::{
+    convert,
+    pb::{self, node_peers_client::NodePeersClient},
+};
 use shoal_rt::clock::tick;
 use std::collections::BTreeMap;
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use super::peers::{self, Due, Peers};
 use crate::{Host, session::SessionState};
@@ -32,26 +35,50 @@ pub(super) async fn spread(host: &Host, peers: &Peers, mut session_state: watch:
     std::future::pending().await
 }
 
-/// The report has all services, because the managers may have told other hosts something else than this one.
+/// It has all services, because the managers may have told other hosts something else than this one. `None` until the agent has
+/// looked at its tasks.
+pub(crate) fn report(host: &Host) -> Option<pb::ReportServingRequest> {
+    let working = host.working().borrow().clone()?;
+    Some(convert::serving_report(&serving(&host.received(), |id| working.contains(&id))))
+}
+
+/// Records the report of another host, unless this one has a manager. Returns whether it was recorded.
+pub(crate) fn learn(host: &Host, from: NodeId, report: pb::ReportServingRequest) -> Result<bool, Invalid> {
+    let (is_whole, mut serving, assignment) = (report.is_whole, convert::serving(report)?, host.received());
+    if is_whole {
+        let rows = assignment.endpoints.values().flat_map(|rows| rows.values());
+        let named = rows.filter(|row| row.node == from).filter_map(|row| row.service);
+        let published = assignment.ingress.iter().filter(|(_, row)| row.hosts.contains_key(&from));
+        named.chain(published.map(|(service, _)| *service)).for_each(|service| _ = serving.entry(service).or_default());
+    }
+    Ok(host.learn_serving(from, serving))
+}
+
 async fn rounds(host: &Host, peers: &Peers) {
     let (mut due, mut spread) = (Due::new(), None);
     loop {
         tick(peers::PAUSE).await;
-        let assignment = host.received();
-        let now = host.working().borrow().as_ref().map(|working| serving(&assignment, |id| working.contains(&id)));
-        let Some(now) = now.filter(|now| !now.is_empty()) else { continue };
-        let (hosts, report) = (with_clients(&assignment), &serving_report(&now));
-        if spread.replace(now) != spread {
+        let Some(report) = &report(host) else { continue };
+        if spread.replace(report.clone()) != spread {
             due.clear();
         }
-        peers.round(hosts, &mut due, |mut to| async move { to.report_serving(report.clone()).await }).await;
+        let call = |mut to: NodePeersClient<_>| async move { to.report_serving(report.clone()).await };
+        for (node, reply) in peers.round(partners(&host.received()), &mut due, call).await {
+            due.extend(reply.has_manager.then(|| (node, Instant::now())));
+            if let Some(Err(error)) = reply.own.map(|theirs| learn(host, node, theirs)) {
+                tracing::warn!(%node, %error, "a host's report of its tasks is invalid");
+            }
+        }
     }
 }
 
-/// The hosts that may lead clients to this one.
-fn with_clients(assignment: &Assignment) -> BTreeMap<NodeId, Vtep> {
+/// The hosts that may lead clients to this one, and those to which it may lead its own.
+fn partners(assignment: &Assignment) -> BTreeMap<NodeId, Vtep> {
     let on_networks = assignment.endpoints.values().flat_map(|rows| rows.values()).map(|row| (row.node, row.vtep));
-    on_networks.chain(assignment.ingress_nodes.iter().map(|(node, peer)| (*node, peer.vtep))).collect()
+    let backends = assignment.ingress.values().flat_map(|row| &row.hosts);
+    let backends = backends.filter_map(|(node, host)| Some((*node, host.mesh?.to.vtep)));
+    let ingress_nodes = assignment.ingress_nodes.iter().map(|(node, peer)| (*node, peer.vtep));
+    on_networks.chain(backends).chain(ingress_nodes).collect()
 }
 
 #[cfg(test)]

@@ -102,10 +102,13 @@ impl Session {
         }
     }
 
-    /// Counts the session as connected once the containers follow its first assignment. Never returns.
+    /// Counts the session as connected once it has brought an assignment. Only a host that has just joined stores that first:
+    /// the disk of any other may hang. Never returns.
     pub(super) async fn note_connected(&self, mut first: watch::Receiver<Option<Generation>>) -> End {
         let first = first.wait_for(Option::is_some).await.ok().and_then(|first| *first);
-        let is_stored = |it: &Arc<Assignment>| it.node.is_some() && first.is_some_and(|first| it.generation >= first);
+        let is_new = self.session_state.borrow().removed || self.assignment.borrow().node.is_none();
+        let is_stored =
+            |it: &Arc<Assignment>| it.node.is_some() && first.is_some_and(|first| !is_new || it.generation >= first);
         if self.assignment.subscribe().wait_for(is_stored).await.is_ok() {
             self.host.standing().set_unconnected(None);
             self.session_state.send_if_modified(|session_state| {

@@ -29,6 +29,8 @@ pub(super) struct Mark {
     path: PathBuf,
     file: Option<File>,
     slots: [Option<Slot>; SLOTS],
+    /// What was last loaded or stored.
+    last: Option<Slot>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,7 +41,7 @@ struct Slot {
 
 impl Mark {
     pub(super) fn new(data_dir: &Path) -> Self {
-        Self { path: data_dir.join("generation"), file: None, slots: [None; SLOTS] }
+        Self { path: data_dir.join("generation"), file: None, slots: [None; SLOTS], last: None }
     }
 
     /// The highest generation stored for this node. An error if the file exists and has no valid slot.
@@ -54,12 +56,15 @@ impl Mark {
         }
         self.slots.copy_from_slice(&slots);
         self.file = Some(self.open()?);
-        Ok(self.slots.iter().flatten().filter(|slot| slot.node == node).map(|slot| slot.generation).max())
+        self.last =
+            self.slots.into_iter().flatten().filter(|slot| slot.node == node).max_by_key(|slot| slot.generation);
+        Ok(self.last.map(|slot| slot.generation))
     }
 
     /// Stores the generation durably.
     pub(super) fn store(&mut self, node: NodeId, generation: Generation) -> Result<(), Error> {
         let slot = Slot { node, generation };
+        self.last = Some(slot);
         let Some(file) = &self.file else {
             return self.create(slot);
         };
@@ -70,6 +75,12 @@ impl Mark {
         durable::sync(file, &self.path).map_err(Error::File)?;
         self.slots[lower] = Some(slot);
         Ok(())
+    }
+
+    /// Stores the highest generation once more.
+    pub(super) fn rewrite(&mut self) -> Result<(), Error> {
+        let Some(last) = self.last else { return Ok(()) };
+        self.store(last.node, last.generation)
     }
 
     fn open(&self) -> Result<File, Error> {
@@ -84,7 +95,7 @@ impl Mark {
     }
 
     pub(super) fn forget(&mut self) -> Result<(), Error> {
-        *self = Self { path: std::mem::take(&mut self.path), file: None, slots: [None; SLOTS] };
+        *self = Self { path: std::mem::take(&mut self.path), file: None, slots: [None; SLOTS], last: None };
         durable::remove(&self.path).map_err(Error::File)
     }
 

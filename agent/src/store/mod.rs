@@ -175,8 +175,21 @@ impl AssignmentStore {
         if now.generation < disk.stored {
             return Ok(());
         }
+        self.timed(|| self.store_rows_and_mark(&mut disk, now, delta))
+    }
+
+    /// Writes without a change, unless a write is under way. Otherwise a host that gets no assignment would not notice that its
+    /// disk hangs, although its containers may hang with it. Blocks.
+    pub(crate) fn touch(&self) {
+        if let Some(mut disk) = self.0.disk.try_lock() {
+            // `stall` reports a failure.
+            let _ = self.timed(|| disk.mark.rewrite());
+        }
+    }
+
+    fn timed(&self, write: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
         self.problems().writing_since = Some(Instant::now());
-        let stored = self.store_rows_and_mark(&mut disk, now, delta);
+        let stored = write();
         let mut problems = self.problems();
         problems.writing_since = None;
         // The first reason stays, because each change of a condition costs an entry of the Raft log.

@@ -28,7 +28,7 @@ pub fn serving(report: pb::ReportServingRequest) -> Result<Serving, Invalid> {
 
 pub fn serving_report(serving: &Serving) -> pb::ReportServingRequest {
     let services = serving.keys().map(|id| id.0).collect();
-    let mut report = pb::ReportServingRequest { services, ..Default::default() };
+    let mut report = pb::ReportServingRequest { services, is_whole: true, ..Default::default() };
     for (service, tasks) in serving {
         for (id, task) in tasks {
             let list = if task.is_unproven { &mut report.unproven } else { &mut report.tasks };

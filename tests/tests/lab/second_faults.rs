@@ -133,6 +133,55 @@ fn a_host_whose_disk_hangs_follows_a_release_and_gives_up_its_last_replica() -> 
 }
 
 #[test]
+fn slow_a_hung_disk_is_noticed_in_a_quiet_cluster_and_its_routes_outlast_the_managers_restart() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 2 }, |lab| {
+        let data = mount_own_disk(lab, "w1")?;
+        lab.import("page")?;
+        has_status(lab, "w1", "Ready")?;
+        sh(lab, "m1", &format!("{CREATE} --name shop --route shop.test:80 --constraint node.hostname==w2 page serve"))?;
+        create_on(lab, "w1", "web", "page idle")?;
+        let resolve = format!("shop.test:443:{W1}");
+        let shop = || lab.at_switch(["curl", "-fsSk", "-m1", "--resolve", &resolve, "https://shop.test/"])?.success();
+        is_answered("the route answers", shop)?;
+        while_frozen(lab, "w1", &data, || {
+            let began = Instant::now();
+            eventually("the replica has left", RETURN_TIMEOUT, || {
+                task_on(lab, "web", "m1").or_else(|_| task_on(lab, "web", "w2"))
+            })?;
+            eprintln!("a hung disk in a quiet cluster: the successor runs after {:.1?}", began.elapsed());
+            lab.lab(["stop", "m1"])?.success()?;
+            // Until the hosts have told each other of their tasks.
+            thread::sleep(Duration::from_secs(16));
+            lab.lab(["start", "m1"])?.success()?;
+            eventually("the release", RETURN_TIMEOUT, || {
+                sh(lab, "m1", "shoal service update -q --no-resolve-image --force shop")
+            })?;
+            is_answered("the route leads to the new task", shop)
+        })
+    })
+}
+
+#[test]
+fn slow_a_host_that_only_the_managers_do_not_hear_learns_from_the_others() -> anyhow::Result<()> {
+    in_lab(Shape { managers: 1, workers: 3 }, |lab| {
+        lab.import("page")?;
+        let spread =
+            "--replicas 2 --replicas-max-per-node 1 --constraint node.role==worker --constraint node.hostname!=w1";
+        sh(lab, "m1", &format!("{CREATE} --name dns {spread} --publish 5300:53/udp page idle"))?;
+        for host in ["w2", "w3"] {
+            let line = format!("perl -e '{ANSWER}' {host} >/dev/null 2>&1 &");
+            lab.inside(host, task_on(lab, "dns", host)?.trim(), ["sh", "-c", &line])?.success()?;
+        }
+        let query = || lab.at_switch(["perl", "-e", QUERY, W1, "0"])?.success();
+        with_client("a port of a host without its managers", query, || {
+            drop_input(lab, "w1", &format!("ip saddr {M1}"))?;
+            has_status(lab, "w1", "Down")?;
+            sh(lab, "m1", "shoal service scale -q dns=1").map(drop)
+        })
+    })
+}
+
+#[test]
 fn slow_a_drain_just_after_a_disk_has_begun_to_hang_does_not_wait_for_that_host() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 1 }, |lab| {
         let data = mount_own_disk(lab, "w1")?;

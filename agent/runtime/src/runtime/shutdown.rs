@@ -31,6 +31,8 @@ use crate::{
 const MARK_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for a killed process, and then for its supervisor. Each takes milliseconds, unless it hangs in the kernel.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long to wait for a disk that does not even answer reads.
+const LIST_TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 
 /// The file in a container's directory with the start time of the run that a shutdown has ended. It is separate from
@@ -75,7 +77,7 @@ impl Running {
     /// The running containers of the runtime with these directories. One that cannot be read does not hide the others.
     pub async fn all(data_dir: &Path, run_dir: &Path) -> Result<Vec<Result<Self, Error>>, Error> {
         let (containers, run_dir) = (data_dir.join("containers"), run_dir.to_owned());
-        blocking("list the containers", move || {
+        let list = blocking("list the containers", move || {
             let locks = Locks(run_dir.join("live"));
             let entries = match fs::read_dir(&locks.0) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -83,13 +85,14 @@ impl Running {
             };
             let read = |id: &str| {
                 let (dir, attach) = (Dir(containers.join(id)), run_dir.join("attach").join(id));
-                let both = dir.record()?.zip(dir.started()?);
+                let runs = |it: &Started| process::open(it).is_ok_and(|it| it.is_some_and(|it| !process::is_over(&it)));
+                let both = dir.record()?.zip(dir.started()?.filter(runs));
                 Ok(both.map(|(record, started)| Self { record, started, dir, locks: locks.clone(), attach }))
             };
             let ids = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
-            Ok(ids.filter(|id| locks.is_held(id).unwrap_or(true)).filter_map(|id| read(&id).transpose()).collect())
-        })
-        .await
+            Ok(ids.filter_map(|id| read(&id).transpose()).collect())
+        });
+        timeout(LIST_TIMEOUT, list).await.map_err(|_| Error::file("read", data_dir)(io::ErrorKind::TimedOut.into()))?
     }
 
     pub fn id(&self) -> &str {

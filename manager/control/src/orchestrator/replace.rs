@@ -145,11 +145,12 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         // A host that others do not reach is only worse than one on which the old task serves them.
         let flaw =
             flaw.filter(|flaw| !matches!(flaw, Cause::Unreached(_)) || (old.serves() && !goal.is_unreached(&old)));
-        // Beside a task that does not serve, the last good version is better than none.
+        // Beside a task that does not serve, or may hang with its host, the last good version is better than none.
+        let is_sound = old.serves() && !self.leaves_stalled_host(old);
         let flaw =
-            flaw.filter(|flaw| old.serves() || next.task.spec_version != goal.good || !matches!(flaw, Cause::Outdated));
+            flaw.filter(|flaw| is_sound || next.task.spec_version != goal.good || !matches!(flaw, Cause::Outdated));
         let is_flawed = flaw.is_some() || (next.is_pending() && next.task.spec_version != goal.version);
-        let may_stay = cause.is_none() && !self.leaves_stalled_host(old);
+        let may_stay = cause.is_none() && is_sound;
         if old.serves() && (may_stay || is_flawed || next.silent) {
             return self.end(next, flaw, goal);
         }

@@ -42,10 +42,10 @@ use operator::Move;
 /// How many things happen in one history, before it comes to rest.
 const EVENTS: usize = 16;
 /// Seeds that have shown a fault. They always run.
-const FOUND_FAULTS: [u64; 48] = [
-    183, 184, 494, 638, 815, 947, 1669, 1698, 2032, 3429, 5531, 7114, 7872, 8318, 8512, 9162, 9440, 9948, 15685, 17414,
-    18851, 19352, 20168, 21042, 25758, 32536, 32833, 34013, 40564, 41131, 45362, 47941, 48080, 51867, 55262, 66332,
-    68176, 69660, 74730, 79963, 80213, 81512, 83374, 88095, 90740, 96977, 97062, 98247,
+const FOUND_FAULTS: [u64; 51] = [
+    183, 184, 494, 638, 815, 947, 1669, 1698, 1798, 2032, 3429, 5531, 5660, 7114, 7872, 8318, 8512, 9162, 9440, 9948,
+    14949, 15685, 17414, 18851, 19352, 20168, 21042, 25758, 32536, 32833, 34013, 40564, 41131, 45362, 47941, 48080,
+    51867, 55262, 66332, 68176, 69660, 74730, 79963, 80213, 81512, 83374, 88095, 90740, 96977, 97062, 98247,
 ];
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -380,6 +380,7 @@ fn the_laws_hold_in_random_histories() {
 #[test]
 #[allow(clippy::print_stdout, reason = "it prints the seeds for its own table")]
 fn slow_each_law_catches_a_planted_fault() {
+    let mut missed = Vec::new();
     // The search begins at a seed that has caught the fault, which saves time until the model changes.
     for (law, planted, first_seed) in [
         ("law A", Planted::LeaderHasNoBudget, 24),
@@ -406,6 +407,8 @@ fn slow_each_law_catches_a_planted_fault() {
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
         let seed = (first_seed..first_seed + 2_000).find(|seed| is_caught(*seed));
-        println!("{planted:?}: seed {}", seed.unwrap_or_else(|| panic!("{law} misses {planted:?}")));
+        println!("{planted:?}: seed {seed:?}");
+        missed.extend(seed.is_none().then_some((law, planted)));
     }
+    assert!(missed.is_empty(), "{missed:?}");
 }

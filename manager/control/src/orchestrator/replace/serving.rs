@@ -52,7 +52,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return self.follow(old, cause, goal, begun.node, begun.status == PreparationStatus::Done);
         };
         let refused: BTreeSet<NodeId> = begun.refused.iter().copied().chain([begun.node]).collect();
-        let avoided = &refused | &self.unreached(old, cause, goal);
+        let avoided = &refused | &self.unreached(old, Some(cause), goal);
         if let Some(node) = self.next_to_try(replaced, own, goal, &avoided, &failure) {
             return self.prepare(old, cause, goal, node, refused);
         }
@@ -83,7 +83,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
             return Standing::Moving;
         }
         let (only, moves_data) = (goal.node, goal.moved.is_some());
-        let avoids = &self.unreached(old, cause, goal);
+        let avoids = &self.unreached(old, Some(cause), goal);
         let wish = Wish { old: Some(self.replaced(old, goal)), only, moves_data, avoids, slot: old.task.slot };
         match self.hosts.choose(goal.version, wish) {
             Ok(node) => self.prepare(old, cause, goal, node, BTreeSet::new()),
@@ -95,9 +95,9 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     }
 
     /// The hosts on which the next task would be of no use, although they fit.
-    fn unreached(&self, old: TaskView<'a>, cause: Cause<'r>, goal: &Goal<'r>) -> BTreeSet<NodeId> {
+    pub(super) fn unreached(&self, old: TaskView<'a>, cause: Option<Cause<'r>>, goal: &Goal<'r>) -> BTreeSet<NodeId> {
         let networks = &self.hosts.at(goal.version).spec.networks;
-        let matters = goal.node.is_none() && (matches!(cause, Cause::Unreached(_)) || !goal.is_unreached(&old));
+        let matters = goal.node.is_none() && (matches!(cause, Some(Cause::Unreached(_))) || !goal.is_unreached(&old));
         let nodes = matters.then(|| self.state.nodes.values()).into_iter().flatten();
         let broken = nodes.filter(|node| node.data_path.is_broken());
         broken
@@ -120,7 +120,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
         if self.awaited_host(old, cause, goal).is_some() {
             return None;
         }
-        let mut avoids = &begun.refused | &self.unreached(old, cause, goal);
+        let mut avoids = &begun.refused | &self.unreached(old, Some(cause), goal);
         avoids.extend(self.stalled_hosts());
         let wish = Wish { old: Some(self.replaced(old, goal)), avoids: &avoids, ..Wish::of(old.task.slot) };
         self.hosts.choose(goal.version, wish).ok()

@@ -29,7 +29,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     /// `None` if the task is no such replica, or no host can take its successor.
     pub(super) fn succeed_stalled(&mut self, old: TaskView<'a>, goal: &Goal<'r>) -> Option<Standing> {
         old.stalled_node(self.state).filter(|_| self.may_run_twice(old, goal))?;
-        let avoids = &self.stalled_hosts();
+        let avoids = &(&self.stalled_hosts() | &self.unreached(old, None, goal));
         let wish =
             Wish { old: Some(Replaced { task: old.task, ends_first: false }), avoids, ..Wish::of(old.task.slot) };
         // Only the stalled host may have the image, and a failed preparation does not count against an update.

@@ -15,6 +15,7 @@
 //!   no use to a client without a path to it. It could keep them only by running what may run elsewhere already.
 //! - A host that has a manager takes no reports of other hosts, so it does not learn what has become of the tasks of a host which only
 //!   the managers do not hear. Such a host has an old assignment: its word would give clients to tasks that the managers have replaced.
+//!   A probe cannot tell either whether a task has become healthy.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -100,6 +101,8 @@ impl World {
         if waiting.is_empty() {
             return Ok(());
         }
+        let ways = |world: &Self| Vec::from_iter(world.hosts.iter().map(|host| world.ways(host)));
+        self.note(|| format!("the ways are {:?}, and without managers {:?}", ways(&milder), ways(&total)));
         self.note(|| format!("{what}, with host {}:\n{}", index + 1, milder.steps.unwrap_or_default().join("\n")));
         Err(format!("law I: {what}, and {waiting:?} get no answer"))
     }

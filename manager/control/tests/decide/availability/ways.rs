@@ -6,7 +6,7 @@ use shoal_common::{
     NodeId, ServiceId, TaskId,
     assignment::{
         Assignment,
-        backends::{Observed, correct, correct_own_tasks, differences, serving},
+        backends::{Observed, Serving, correct, correct_own_tasks, differences, serving},
     },
     task::{DesiredState, TaskState},
 };
@@ -118,12 +118,15 @@ impl World {
                 let dark = row.hosts.iter().filter(|(node, _)| !is_reached(**node));
                 observed.dark.extend(dark.map(|(node, _)| (*service, *node)));
             }
-            let others = self.hosts.iter().filter(|it| is_alone && it.number != host.number).filter_map(|it| it.node);
+            let is_ignored = |other: &Host| self.has_fewer_reports && host.has_link && !other.has_link;
+            let others = self.hosts.iter().filter(|it| is_alone && it.number != host.number && !is_ignored(it));
+            let others = others.filter_map(|it| it.node);
             let probes = self.planted != Some(Planted::HostsReportOnlyDifferences);
             observed.reached = others.filter(|node| probes && is_reached(*node)).collect();
-            let is_ignored = |other: &Host| self.has_fewer_reports && host.has_link && !other.has_link;
-            let tells =
-                |other: &&Host| other.number == host.number || (is_alone && self.is_alone(other) && !is_ignored(other));
+            let is_asked = |other: &Host| other.has_power && other.has_daemon && !is_ignored(other);
+            let tells = |other: &&Host| other.number == host.number || (is_alone && is_asked(other));
+            let known = assignment.services.keys().map(|(_, id)| *id).chain(assignment.ingress.keys().copied());
+            let none_serves = Serving::from_iter(known.map(|service| (service, BTreeMap::new())));
             let report = |other: &Host| {
                 let assignment = other.assignment()?;
                 let is_trusted = |id| {
@@ -131,10 +134,8 @@ impl World {
                         || assignment.tasks[&id].stage() == TaskState::Running
                 };
                 let (works, is_whole) = (|id| self.works(id) && is_trusted(id), probes && other.number != host.number);
-                Some((
-                    other.node?,
-                    if is_whole { serving(&assignment, works) } else { differences(&assignment, works) },
-                ))
+                let whole = || none_serves.clone().into_iter().chain(serving(&assignment, works)).collect();
+                Some((other.node?, if is_whole { whole() } else { differences(&assignment, works) }))
             };
             observed.serving = self.hosts.iter().filter(tells).filter_map(report).collect();
         }
