@@ -48,7 +48,7 @@ impl Corrections {
             let others = Observed { is_alone: state.is_alone, ..observed.borrow_and_update().clone() };
             working.mark_unchanged();
             let corrected = |mut assignment: Arc<Assignment>| {
-                let (mut known, own) = (others.clone(), serving::own(&self.host, &assignment));
+                let (mut known, own) = (others.clone(), serving::own(&self.host, &assignment, state.is_alone));
                 known.serving.extend((!own.is_empty()).then(|| (self.peers.own(), own)));
                 correct(&mut assignment, &known);
                 (assignment, known)

@@ -18,10 +18,13 @@ use tokio::{sync::watch, time::Instant};
 use super::peers::{self, Due, Peers};
 use crate::{Host, session::SessionState};
 
-/// Where the tasks of this host differ from `assignment`.
-pub(super) fn own(host: &Host, assignment: &Assignment) -> Serving {
+/// Where the tasks of this host differ from `assignment`. All of them if it is alone, because the managers may have taken their
+/// clients for a silence that is over.
+pub(super) fn own(host: &Host, assignment: &Assignment, is_alone: bool) -> Serving {
     let working = host.working().borrow();
-    working.as_ref().map(|working| differences(assignment, |id| working.contains(&id))).unwrap_or_default()
+    let Some(working) = working.as_ref() else { return Serving::new() };
+    let works = |id| working.contains(&id);
+    if is_alone { serving(assignment, works) } else { differences(assignment, works) }
 }
 
 /// Never returns.

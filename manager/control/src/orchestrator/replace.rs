@@ -225,7 +225,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
     ) -> Result<Option<(LogIndex, NodeId)>, String> {
         let (state, mut refused) = (self.state, BTreeSet::new());
         let replaced = Replaced { task: old.task, ends_first: true };
-        let mut why_not = None;
+        let (mut why_not, mut failed) = (None, None);
         if let Some(begun) =
             state.preparations.get(&(self.service.id, old.task.slot)).filter(|it| it.old == old.task.id)
         {
@@ -236,6 +236,7 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
                 {
                     refused.extend(begun.refused.iter().chain([&begun.node]));
                     why_not = Some(format!("{host} cannot run the new task: {}", failure.why));
+                    failed = Some(begun.spec_version).filter(|it| [goal.version, goal.good].contains(it));
                 }
                 None if wish.avoids.contains(&begun.node) => refused = stalled::tried(begun, old),
                 None if [goal.version, goal.good].contains(&begun.spec_version)
@@ -248,15 +249,24 @@ impl<'r, 'a: 'r> Replacer<'r, 'a> {
                 Some(_) | None => {}
             }
         }
-        let (spec_version, node) =
-            match (self.choose(goal, Wish { avoids: &(&refused | wish.avoids), ..wish }), why_not) {
-                // The preparation stays on record, so that the next attempt comes after a pause.
-                (Err(_), Some(why)) => {
-                    self.draft.explain(old.task.id, true, || stays(old, None, &why));
-                    return Ok(None);
-                }
-                (chosen, _) => chosen?,
-            };
+        let untried = Wish { avoids: &(&refused | wish.avoids), ..wish };
+        // If no host can prepare the newest version, all are tried with the last good one.
+        let chosen = match failed {
+            None => self.choose(goal, untried),
+            Some(version) => self.hosts.choose(version, untried).map(|node| (version, node)).or_else(|why| {
+                refused.clear();
+                let node = (version != goal.good).then(|| self.hosts.choose(goal.good, wish).ok());
+                node.flatten().map(|node| (goal.good, node)).ok_or(why)
+            }),
+        };
+        let (spec_version, node) = match (chosen, why_not) {
+            // The preparation stays on record, so that the next attempt comes after a pause.
+            (Err(_), Some(why)) => {
+                self.draft.explain(old.task.id, true, || stays(old, None, &why));
+                return Ok(None);
+            }
+            (chosen, _) => chosen?,
+        };
         let is_ready = self.hosts.is_ready(spec_version, node);
         self.draft.push(TaskChange::Prepare { old: old.task.id, spec_version, node, is_ready, refused });
         Ok(None)

@@ -174,9 +174,10 @@ fn could_serve(
 ) -> bool {
     let Some(node) = host.node.and_then(|node| state.nodes.get(&node)) else { return false };
     let last = tasks.iter().rfind(|task| task.node.is_some());
-    // A paused host restarts a task, but replaces none that is still starting.
+    // A paused host restarts a task, but replaces none that is still starting or running: the user has said that it takes no new ones.
     let has_failed = |task: &Task| task.desired == DesiredState::Running && task.status.state > TaskState::Running;
-    let restarts = last.is_some_and(|task| task.node == host.node && has_failed(task));
+    let is_running = |task: &&Task| facts::is_running(task) && facts::is_on_stalled_host(task, state);
+    let restarts = last.is_some_and(|task| task.node == host.node && has_failed(task)) && !tasks.iter().any(is_running);
     let present = state.tasks_of_node(node.id).filter(|task| !task.status.state.is_terminal());
     let reserved: u64 = present.map(|task| task.spec.resources.reservations.memory_bytes).sum();
     let mut data = state.data_of(SlotName { service: spec.name.clone(), slot }, spec).peekable();

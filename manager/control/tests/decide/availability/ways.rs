@@ -118,7 +118,7 @@ impl World {
                 let dark = row.hosts.iter().filter(|(node, _)| !is_reached(**node));
                 observed.dark.extend(dark.map(|(node, _)| (*service, *node)));
             }
-            let is_ignored = |other: &Host| self.has_fewer_reports && host.has_link && !other.has_link;
+            let is_ignored = |other: &Host| self.has_fewer_reports && host.has_link && !other.is_connected();
             let others = self.hosts.iter().filter(|it| is_alone && it.number != host.number && !is_ignored(it));
             let others = others.filter_map(|it| it.node);
             let probes = self.planted != Some(Planted::HostsReportOnlyDifferences);
@@ -133,7 +133,7 @@ impl World {
                     self.planted != Some(Planted::HostsTrustOnlyTheLog)
                         || assignment.tasks[&id].stage() == TaskState::Running
                 };
-                let (works, is_whole) = (|id| self.works(id) && is_trusted(id), probes && other.number != host.number);
+                let (works, is_whole) = (|id| self.works(id) && is_trusted(id), probes && is_alone);
                 let whole = || none_serves.clone().into_iter().chain(serving(&assignment, works)).collect();
                 Some((other.node?, if is_whole { whole() } else { differences(&assignment, works) }))
             };
