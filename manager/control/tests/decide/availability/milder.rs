@@ -87,9 +87,13 @@ impl World {
         }
         for _ in 0..=BOUND_SECONDS / 5 {
             waiting = &waiting - &milder.answered(|_| true);
-            // The client of a name is a task itself.
+            // The client of a name is a task itself. One that was given up on a hung host has left the overlay.
+            let has_client = |host: &Host| {
+                let is_attached = host.assignment().is_some_and(|it| it.endpoints.contains_key(&self.overlay.network));
+                milder.has_client_on_overlay(host) && (is_attached || !host.is_hung)
+            };
             waiting.retain(|client| match client {
-                Client::Web(number, Way::Name) => milder.has_client_on_overlay(&milder.hosts[*number as usize - 1]),
+                Client::Web(number, Way::Name) => has_client(&milder.hosts[*number as usize - 1]),
                 Client::Web(..) | Client::Of(_) => true,
             });
             if waiting.is_empty() {
