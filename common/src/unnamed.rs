@@ -232,6 +232,16 @@ impl Sidecar {
 }
 
 impl<N> ServiceSpec<N> {
+    /// The member that has this path. `None` for a sidecar that a command has added.
+    pub fn member_at(&self, at: &TaskPath) -> Option<String> {
+        self.members().find(|(_, sidecar)| *sidecar == at.sidecar.as_ref()).map(|(member, _)| member)
+    }
+
+    /// This path in the container of a member.
+    pub fn path_of_member(&self, name: &str, path: &str) -> Option<TaskPath> {
+        self.members().find(|(member, _)| member == name).map(|(_, sidecar)| TaskPath::new(sidecar.cloned(), path))
+    }
+
     /// The container of a task that has this path.
     pub fn container_of(&self, at: &TaskPath) -> Option<&ContainerSpec> {
         Sidecar::container_of(&self.container, &self.sidecars, at)

@@ -1,7 +1,7 @@
 //! The services of a file in the cluster. Those that share a network are members of one service, which has the name of one of them.
 
 use super::{ServiceSpec, Sidecar};
-use crate::{Name, label, unnamed::TaskPath};
+use crate::{Name, label};
 
 /// The name that `shoal up` gives a service. One that is too long gets its beginning, and a digest of the whole.
 pub fn service_name(stack: &str, key: &str) -> String {
@@ -36,15 +36,5 @@ impl<N> ServiceSpec<N> {
 
     pub fn has_member(&self, name: &str) -> bool {
         self.members().any(|(member, _)| member == name)
-    }
-
-    /// The member that has this path. `None` for a sidecar that a command has added.
-    pub fn member_at(&self, at: &TaskPath) -> Option<String> {
-        self.members().find(|(_, sidecar)| *sidecar == at.sidecar.as_ref()).map(|(member, _)| member)
-    }
-
-    /// This path in the container of a member.
-    pub fn path_of_member(&self, name: &str, path: &str) -> Option<TaskPath> {
-        self.members().find(|(member, _)| member == name).map(|(_, sidecar)| TaskPath::new(sidecar.cloned(), path))
     }
 }

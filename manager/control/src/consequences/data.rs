@@ -16,7 +16,10 @@ use std::{
     path::Path,
 };
 
-use super::{Consequences, Intent, members, storage::name_of};
+use super::{
+    Consequences, Intent, members,
+    storage::{how_to_keep, is_mounted},
+};
 
 /// Data that a slot no longer gets.
 struct Loss<'s> {
@@ -98,15 +101,6 @@ impl Loss<'_> {
     }
 }
 
-/// Whether the spec still has the data, perhaps under another spelling, read-only or without a claim.
-pub(super) fn is_mounted(claim: &Claim, data: &Data, spec: &ServiceSpec) -> bool {
-    let is_it = |name: &str| {
-        Path::new(name) == Path::new(&claim.source)
-            || (data.storage.volume().is_some() && name == data.storage.as_str())
-    };
-    claim.counts_for(spec) || spec.mounts().any(|it| name_of(it).into_iter().chain(it.host_source()).any(is_it))
-}
-
 /// Whether the slot has written nothing there, or goes back from an update that has never proven itself.
 fn is_harmless(Loss { claim, .. }: &Loss<'_>, old: Option<&Service>, spec: &ServiceSpec, intent: &Intent) -> bool {
     let only_reads = |old: &Service| {
@@ -169,14 +163,6 @@ fn refusal(service: &Service, losses: &BTreeMap<String, Loss<'_>>, intent: &Inte
         ),
     };
     Invalid::because("service", name, why)
-}
-
-/// Says how a mount gets a volume that had no name.
-pub(super) fn how_to_keep(claim: &Claim, data: &Data) -> Option<String> {
-    let (path, volume) = (TaskPath::path_of_source(&claim.source)?, data.storage.volume()?);
-    Some(format!(
-        "To keep the data, mount a volume at {path} that the file defines as '{{external: true, name: {volume}}}'"
-    ))
 }
 
 /// A name or a path as an item of a YAML list.

@@ -13,8 +13,8 @@ use std::path::Path;
 
 use super::{
     Intent,
-    data::{how_to_keep, quoted, undoes_failure},
-    storage::{fits, has_same_repository, is_labelled, is_same_place, key_of, name_of, overlaps},
+    data::{quoted, undoes_failure},
+    storage::{fits, has_same_repository, how_to_keep, is_labelled, is_same_place, key_of, name_of, overlaps},
 };
 use crate::scheduler::together::{Group, replicas};
 

@@ -10,7 +10,7 @@ use shoal_common::{
 };
 use shoal_state::{Claim, Data, Service, State};
 
-use super::data::{how_to_keep, is_mounted};
+use super::storage::{how_to_keep, is_mounted};
 
 /// Whether the claimed data goes to another service with a member that leaves this group. [`left_unnamed`] judges a volume
 /// without a name.

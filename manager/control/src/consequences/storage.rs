@@ -6,8 +6,9 @@ use shoal_common::{
     service::{Mode, Mount, MountSource, RestartCondition, ServiceSpec},
     setting::SHARES,
     task::TaskState,
+    unnamed::TaskPath,
 };
-use shoal_state::{Service, State};
+use shoal_state::{Claim, Data, Service, State};
 use std::path::Path;
 
 use crate::meets_constraints;
@@ -101,4 +102,21 @@ pub(super) fn has_same_repository(a: &str, b: &str) -> bool {
 
 pub(super) fn fits(service: &Service, node: NodeId, state: &State) -> bool {
     state.nodes.get(&node).is_some_and(|it| !it.left && meets_constraints(it, &service.spec.placement))
+}
+
+/// Whether the spec still has the data, perhaps under another spelling, read-only or without a claim.
+pub(super) fn is_mounted(claim: &Claim, data: &Data, spec: &ServiceSpec) -> bool {
+    let is_it = |name: &str| {
+        Path::new(name) == Path::new(&claim.source)
+            || (data.storage.volume().is_some() && name == data.storage.as_str())
+    };
+    claim.counts_for(spec) || spec.mounts().any(|it| name_of(it).into_iter().chain(it.host_source()).any(is_it))
+}
+
+/// Says how a mount gets a volume that had no name.
+pub(super) fn how_to_keep(claim: &Claim, data: &Data) -> Option<String> {
+    let (path, volume) = (TaskPath::path_of_source(&claim.source)?, data.storage.volume()?);
+    Some(format!(
+        "To keep the data, mount a volume at {path} that the file defines as '{{external: true, name: {volume}}}'"
+    ))
 }

@@ -11,10 +11,10 @@ use std::{collections::BTreeSet, path::Path};
 
 use super::{
     Consequences, Intent,
-    data::{self, quoted},
+    data::quoted,
     members,
     stacks::is_counterpart,
-    storage::{gained, is_running, name_of, written_by},
+    storage::{self, gained, is_running, name_of, written_by},
 };
 use crate::unnamed;
 
@@ -125,7 +125,7 @@ fn left_database(old: &Service, added: &[&Service], is_pruned: bool, before: &St
     let mut new = added.iter().filter(has_new_program);
     let any = new.clone().find(|new| is_server && new.spec.job.is_none() && is_unrelated(new));
     let new = new.find(|new| is_counterpart(new, old)).or(any).filter(|_| !added.iter().any(is_meant))?;
-    let keep = data::how_to_keep(claim, data)?;
+    let keep = storage::how_to_keep(claim, data)?;
     let why = format!(
         "it would start without the database that {name} has at {path}. To rename that service, deploy with --prune, and \
          change nothing else in it. {keep}. To go on without that data, add 'x-shoal-gives-up: [{path}]' to the new service"
@@ -155,7 +155,7 @@ fn left_storage(
             let key = source.strip_prefix(stack.as_str()).and_then(|rest| rest.strip_prefix('_')).unwrap_or(source);
             let is_settled = intent.unwritten_copies.contains(source)
                 || kept.iter().any(|it| written_at(it, source).is_some())
-                || added.iter().any(|it| data::is_mounted(claim, data, &it.spec))
+                || added.iter().any(|it| storage::is_mounted(claim, data, &it.spec))
                 || GIVES_UP.items(&new.spec.labels).any(|it| [source, key].map(Path::new).contains(&Path::new(it)));
             let is_replaced = new.spec.mounts().any(|it| it.target == had.target && it.claimed_source().is_some());
             let holds = claim.database.as_ref().map(|it| it.holds);
