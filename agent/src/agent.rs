@@ -300,11 +300,14 @@ impl Agent {
         let _ = self.assignment.clone().wait_for(|assignment| assignment.tasks.is_empty()).await;
     }
 
-    /// Waits until a manager has sent an assignment.
+    /// Waits until a manager has sent an assignment, and that is stored.
     pub async fn connected(&self) {
         if self.session_state.clone().wait_for(|session_state| session_state.connected).await.is_err() {
             std::future::pending().await
         }
+        let received = self.host.received().generation;
+        // This fails only if the agent has ended.
+        let _ = self.assignment.clone().wait_for(|stored| stored.generation >= received).await;
     }
 
     /// Waits until the managers say that this host was removed from the cluster.

@@ -35,7 +35,7 @@ impl Peers {
         &self,
         hosts: BTreeMap<NodeId, Vtep>,
         due: &mut Due,
-        call: impl Fn(NodePeersClient<Channel>) -> F,
+        call: impl Fn(NodeId, NodePeersClient<Channel>) -> F,
     ) -> Vec<(NodeId, T)> {
         let (now, own, call) = (Instant::now(), self.own(), &call);
         let mut hosts = Vec::from_iter(hosts);
@@ -46,7 +46,7 @@ impl Peers {
             let answer = async {
                 let address = (ip, self.control_port).into();
                 let channel = shoal_rt::connect(address, Expect::Node(node), &self.credentials).await.ok()?;
-                call(NodePeersClient::new(channel)).await.ok().map(Response::into_inner)
+                call(node, NodePeersClient::new(channel)).await.ok().map(Response::into_inner)
             };
             (node, timeout(CALL_TIMEOUT, answer).await.ok().flatten())
         });

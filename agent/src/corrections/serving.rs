@@ -14,6 +14,7 @@ use shoal_proto::{
 use shoal_rt::clock::tick;
 use std::collections::BTreeMap;
 use tokio::{sync::watch, time::Instant};
+use tonic::Response;
 
 use super::peers::{self, Due, Peers};
 use crate::{Host, session::SessionState};
@@ -65,12 +66,16 @@ async fn rounds(host: &Host, peers: &Peers) {
         if spread.replace(report.clone()) != spread {
             due.clear();
         }
-        let call = |mut to: NodePeersClient<_>| async move { to.report_serving(report.clone()).await };
-        for (node, reply) in peers.round(partners(&host.received()), &mut due, call).await {
-            due.extend(reply.has_manager.then(|| (node, Instant::now())));
-            if let Some(Err(error)) = reply.own.map(|theirs| learn(host, node, theirs)) {
+        // A round may last for seconds, in which a newer report can arrive. So each reply counts at once.
+        let call = |node, mut to: NodePeersClient<_>| async move {
+            let pb::ReportServingReply { own, has_manager } = to.report_serving(report.clone()).await?.into_inner();
+            if let Some(Err(error)) = own.map(|theirs| learn(host, node, theirs)) {
                 tracing::warn!(%node, %error, "a host's report of its tasks is invalid");
             }
+            Ok(Response::new(has_manager))
+        };
+        for (node, has_manager) in peers.round(partners(&host.received()), &mut due, call).await {
+            due.extend(has_manager.then(|| (node, Instant::now())));
         }
     }
 }

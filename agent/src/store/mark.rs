@@ -10,6 +10,7 @@ use shoal_common::{Generation, NodeId};
 use shoal_rt::durable;
 use std::{
     fs::File,
+    io,
     os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
@@ -29,8 +30,6 @@ pub(super) struct Mark {
     path: PathBuf,
     file: Option<File>,
     slots: [Option<Slot>; SLOTS],
-    /// What was last loaded or stored.
-    last: Option<Slot>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +40,7 @@ struct Slot {
 
 impl Mark {
     pub(super) fn new(data_dir: &Path) -> Self {
-        Self { path: data_dir.join("generation"), file: None, slots: [None; SLOTS], last: None }
+        Self { path: data_dir.join("generation"), file: None, slots: [None; SLOTS] }
     }
 
     /// The highest generation stored for this node. An error if the file exists and has no valid slot.
@@ -56,15 +55,12 @@ impl Mark {
         }
         self.slots.copy_from_slice(&slots);
         self.file = Some(self.open()?);
-        self.last =
-            self.slots.into_iter().flatten().filter(|slot| slot.node == node).max_by_key(|slot| slot.generation);
-        Ok(self.last.map(|slot| slot.generation))
+        Ok(self.slots.iter().flatten().filter(|slot| slot.node == node).map(|slot| slot.generation).max())
     }
 
     /// Stores the generation durably.
     pub(super) fn store(&mut self, node: NodeId, generation: Generation) -> Result<(), Error> {
         let slot = Slot { node, generation };
-        self.last = Some(slot);
         let Some(file) = &self.file else {
             return self.create(slot);
         };
@@ -77,10 +73,12 @@ impl Mark {
         Ok(())
     }
 
-    /// Stores the highest generation once more.
-    pub(super) fn rewrite(&mut self) -> Result<(), Error> {
-        let Some(last) = self.last else { return Ok(()) };
-        self.store(last.node, last.generation)
+    /// Writes a slot again as it is, and waits for the disk.
+    pub(super) fn rewrite(&self) -> io::Result<()> {
+        let valid = self.slots.iter().enumerate().find_map(|(n, slot)| Some((n, (*slot)?)));
+        let Some((file, (n, slot))) = self.file.as_ref().zip(valid) else { return Ok(()) };
+        file.write_all_at(&encode(slot), (n * SLOT_BYTES) as u64)?;
+        file.sync_data()
     }
 
     fn open(&self) -> Result<File, Error> {
@@ -95,7 +93,7 @@ impl Mark {
     }
 
     pub(super) fn forget(&mut self) -> Result<(), Error> {
-        *self = Self { path: std::mem::take(&mut self.path), file: None, slots: [None; SLOTS], last: None };
+        *self = Self { path: std::mem::take(&mut self.path), file: None, slots: [None; SLOTS] };
         durable::remove(&self.path).map_err(Error::File)
     }
 

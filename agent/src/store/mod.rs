@@ -175,27 +175,25 @@ impl AssignmentStore {
         if now.generation < disk.stored {
             return Ok(());
         }
-        self.timed(|| self.store_rows_and_mark(&mut disk, now, delta))
-    }
-
-    /// Writes without a change, unless a write is under way. Otherwise a host that gets no assignment would not notice that its
-    /// disk hangs, although its containers may hang with it. Blocks.
-    pub(crate) fn touch(&self) {
-        if let Some(mut disk) = self.0.disk.try_lock() {
-            // `stall` reports a failure.
-            let _ = self.timed(|| disk.mark.rewrite());
-        }
-    }
-
-    fn timed(&self, write: impl FnOnce() -> Result<(), Error>) -> Result<(), Error> {
         self.problems().writing_since = Some(Instant::now());
-        let stored = write();
+        let stored = self.store_rows_and_mark(&mut disk, now, delta);
         let mut problems = self.problems();
         problems.writing_since = None;
         // The first reason stays, because each change of a condition costs an entry of the Raft log.
         let first = problems.refused.take();
         problems.refused = stored.as_ref().err().map(|error| first.unwrap_or_else(|| (Instant::now(), chain(error))));
         stored
+    }
+
+    /// Writes without a change, unless a write is under way. Otherwise a host that gets no assignment would not notice that its
+    /// disk hangs, although its containers may hang with it. Only the time counts: a full disk stops no container. Blocks.
+    pub(crate) fn touch(&self) {
+        let Some(disk) = self.0.disk.try_lock() else { return };
+        self.problems().writing_since = Some(Instant::now());
+        if let Err(error) = disk.mark.rewrite() {
+            tracing::debug!(%error, "cannot write to the data directory");
+        }
+        self.problems().writing_since = None;
     }
 
     /// Fails if the data directory cannot take a file of this size. Blocks.

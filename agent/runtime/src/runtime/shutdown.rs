@@ -85,9 +85,11 @@ impl Running {
             };
             let read = |id: &str| {
                 let (dir, attach) = (Dir(containers.join(id)), run_dir.join("attach").join(id));
-                let runs = |it: &Started| process::open(it).is_ok_and(|it| it.is_some_and(|it| !process::is_over(&it)));
-                let both = dir.record()?.zip(dir.started()?.filter(runs));
-                Ok(both.map(|(record, started)| Self { record, started, dir, locks: locks.clone(), attach }))
+                // `stop` reports a process that cannot be opened.
+                let runs =
+                    |it: &Started| process::open(it).map_or(true, |it| it.is_some_and(|it| !process::is_over(&it)));
+                let Some(started) = dir.started()?.filter(runs) else { return Ok(None) };
+                Ok(dir.record()?.map(|record| Self { record, started, dir, locks: locks.clone(), attach }))
             };
             let ids = entries.flatten().filter_map(|entry| entry.file_name().into_string().ok());
             Ok(ids.filter_map(|id| read(&id).transpose()).collect())

@@ -121,7 +121,7 @@ fn oci(layers: &[Vec<u8>], damaged: bool) -> Vec<u8> {
     let mut blobs: Vec<Vec<u8>> = layers.iter().map(|l| zstd::encode_all(l.as_slice(), 1).unwrap()).collect();
     let manifest = serde_json::to_vec(&serde_json::json!({
         "schemaVersion": 2, "config": { "mediaType": "c", "digest": digest(&config), "size": config.len() },
-        "layers": blobs.iter().map(|b| serde_json::json!({ "mediaType": "l", "digest": digest(b), "size": b.len() })).collect::<Vec<_>>(),
+        "layers": blobs.iter().map(|b| serde_json::json!({ "mediaType": "application/vnd.oci.image.layer.v1.tar+zstd", "digest": digest(b), "size": b.len() })).collect::<Vec<_>>(),
     }))
     .unwrap();
     let index = serde_json::to_vec(&serde_json::json!({ "schemaVersion": 2, "manifests": [
