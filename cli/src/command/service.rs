@@ -1,6 +1,6 @@
 //! `service …`.
 
-use futures::{StreamExt as _, stream};
+use futures::future::join_all;
 use shoal_client::{
     Client,
     pin::{Pinned, same},
@@ -25,7 +25,7 @@ use crate::{
     connection::Connection,
     failure::Failure,
     out,
-    progress::follow::{WATCHED_MAX, follow, follow_moves},
+    progress::follow::{follow, follow_moves},
     table::ports::folded,
 };
 
@@ -258,6 +258,5 @@ async fn scale(client: &Client, s: &Scale) -> Result<(), Failure> {
             wait_for(client, &name, id, version, &s.wait).await.err()
         }
     });
-    let failures: Vec<_> = stream::iter(Vec::from_iter(each)).buffered(WATCHED_MAX).collect().await;
-    report_all(failures.into_iter().flatten().collect())
+    report_all(join_all(Vec::from_iter(each)).await.into_iter().flatten().collect())
 }

@@ -14,9 +14,6 @@ use std::collections::BTreeSet;
 use super::show::Show;
 use crate::failure::{Exit, Failure};
 
-/// How many services one command watches at a time.
-pub(crate) const WATCHED_MAX: usize = 64;
-
 /// Why a wait has ended badly.
 #[derive(Debug, Clone)]
 pub(crate) struct Unconverged {

@@ -1,6 +1,6 @@
 //! Waits for all services of a deploy at once.
 
-use futures::{StreamExt as _, stream};
+use futures::{StreamExt as _, stream::FuturesUnordered};
 use shoal_client::{Client, convergence::Watch, projects::is_stopped, services, state::Outcome};
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
@@ -12,7 +12,7 @@ use crate::{
     command::{report_all, service::note_paths},
     failure::{Exit, Failure},
     out,
-    progress::follow::{Remedy, Unconverged, WATCHED_MAX, watched},
+    progress::follow::{Remedy, Unconverged, watched},
 };
 
 /// The tasks with which each changed service has converged.
@@ -120,8 +120,8 @@ impl Accepted {
         let mut converged = Converged::new();
         let (results, mut failures) = (watch::Sender::new(BTreeMap::new()), Vec::new());
         let followed = self.services.iter().filter(|_| !waits[0].detach);
-        let followed = Vec::from_iter(followed.map(|it| self.follow(client, it, waits, remedy, results.subscribe())));
-        let mut followed = stream::iter(followed).buffer_unordered(WATCHED_MAX);
+        let mut followed =
+            FuturesUnordered::from_iter(followed.map(|it| self.follow(client, it, waits, remedy, results.subscribe())));
         while let Some((name, ended)) = followed.next().await {
             results.send_modify(|results| _ = results.insert(name, ended.is_ok()));
             let unconverged = match ended {
@@ -165,8 +165,8 @@ impl Accepted {
         let at_first = if self.patient.contains(name) { watch.clone().patient() } else { watch.clone() };
         // Only earlier services count, so that a cycle in an edited plan blocks nothing.
         let earlier = self.services.iter().map(|(other, _)| other.as_str()).take_while(|other| other != name);
-        let needed =
-            Vec::from_iter(earlier.filter(|on| self.dependencies.iter().any(|d| d.service == *name && d.on == *on)));
+        let named = BTreeSet::from_iter(self.dependencies.iter().filter(|it| it.service == *name).map(|it| &*it.on));
+        let needed = Vec::from_iter(earlier.filter(|on| named.contains(on)));
         let first_failed = async {
             let failed =
                 |results: &BTreeMap<&str, bool>| needed.iter().copied().find(|on| results.get(on) == Some(&false));
