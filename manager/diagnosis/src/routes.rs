@@ -1,9 +1,13 @@
 //! The state of routes and of their certificates.
 
-use shoal_common::{Timestamp, finding::Code, route::HostName};
+use shoal_common::{
+    Timestamp,
+    finding::Code,
+    route::{HostName, Route},
+};
 use shoal_control::certificates::{Verdict, verdict};
 use shoal_proto::pb;
-use shoal_state::{CertificateSource, Domain, Object, Rights, State};
+use shoal_state::{CertificateSource, Domain, Object, Rights, Service, State};
 use std::{
     collections::{BTreeMap, BTreeSet},
     net::IpAddr,
@@ -17,14 +21,21 @@ const SECRET_NOTICE: Duration = Duration::from_secs(14 * 24 * 3600);
 
 /// The routes of the services that the caller may see, in the order of their names and paths.
 pub fn summaries(state: &State, rights: Rights<'_>) -> Vec<pb::RouteSummary> {
-    let (sources, mut taken) = (state.certificate_sources(), BTreeMap::<String, u32>::new());
-    for (_, route) in state.routes() {
+    summaries_of(state, rights, &Vec::from_iter(state.routes()))
+}
+
+/// The same for some names. `routes` are all of theirs, in the order of their services.
+pub(crate) fn summaries_of(state: &State, rights: Rights<'_>, routes: &[(&Service, &Route)]) -> Vec<pb::RouteSummary> {
+    let sources = state.certificate_sources_of(routes.iter().map(|(_, route)| *route));
+    let mut taken = BTreeMap::<String, u32>::new();
+    for (_, route) in routes {
         *taken.entry(route.address()).or_default() += u32::from(route.weight.unwrap_or(0));
     }
     let mut rows = Vec::new();
-    for service in state.routed().filter(|service| rights.sees(*service)) {
+    for of_service in routes.chunk_by(|a, b| a.0.id == b.0.id).filter(|it| rights.sees(it[0].0)) {
+        let service = of_service[0].0;
         let tasks = count(state.tasks_of_service(service.id).filter(|task| task.gets_traffic()).count());
-        for route in &service.spec.routes {
+        for (_, route) in of_service {
             let Some((domain, wanted)) = state.domains.get(&route.host).zip(sources.get(&route.host)) else { continue };
             let (certificate, attempts) = (domain.certificate(), domain.attempts_at(wanted));
             let is_ordered = matches!(wanted, CertificateSource::Acme(_));

@@ -86,7 +86,7 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     recreate::loaded_again(&client, &mut request, &members).await;
     let request = folded(&groups, request)?;
     let stack = request.name.clone();
-    let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request, &present).await };
+    let answered = if a.wait.detach { Answered::default() } else { Answered::now(&client, &request, &present).await? };
     let mut reply = deploy::send(&client, request).await?;
     let release = answered.release_after(&reply);
     selection.amend(&mut reply.changes);

@@ -76,9 +76,10 @@ impl<'s> Routed<'s> {
     pub fn find(state: &'s State, rights: Rights<'_>, url: &'s Url) -> Result<Self, Rejection> {
         let path = url.path.split(['?', '#']).next().unwrap_or_default().as_bytes();
         let host = state.serving_name(&url.host);
-        let matching = state.routes().map(|(_, route)| route).filter(|it| it.host == *host && is_below(path, &it.path));
+        let of_name = Vec::from_iter(state.routes().filter(|(_, route)| route.host == *host));
+        let matching = of_name.iter().map(|(_, route)| route).filter(|route| is_below(path, &route.path));
         let address = matching.max_by_key(|route| route.path.len()).map(|route| route.address());
-        let mut shares = routes::summaries(state, rights);
+        let mut shares = routes::summaries_of(state, rights, &of_name);
         shares.retain(|it| Some(&it.route) == address.as_ref());
         if shares.is_empty() {
             return Err(Rejection::NotFound { kind: "route".into(), name: format!("{}{}", url.host, url.path) });

@@ -212,8 +212,16 @@ impl State {
 
     /// Where the certificate of each routed name should come from.
     pub fn certificate_sources(&self) -> BTreeMap<&HostName, CertificateSource> {
+        self.certificate_sources_of(self.routes().map(|(_, route)| route))
+    }
+
+    /// The same for some names. `routes` are all of theirs.
+    pub fn certificate_sources_of<'r>(
+        &self,
+        routes: impl Iterator<Item = &'r Route>,
+    ) -> BTreeMap<&'r HostName, CertificateSource> {
         let (settings, mut sources) = (&self.proxy.settings, BTreeMap::new());
-        for (_, route) in self.routes() {
+        for route in routes {
             if let Some(secret) = &route.certificate {
                 let version = self.files.get(&(FileKind::Secret, secret.clone())).map_or(0, |file| file.newest());
                 sources.insert(&route.host, CertificateSource::Secret(secret.clone(), version));

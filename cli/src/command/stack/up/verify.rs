@@ -1,7 +1,7 @@
 //! The last look before `up` says that a stack is up: its servers run this deploy, none of its new tasks goes on failing, and
 //! its routes answer.
 
-use futures::future::join_all;
+use futures::future::{join_all, try_join_all};
 use shoal_client::{
     Client,
     convergence::{LaterFailure, later_failure, why_ended},
@@ -18,7 +18,11 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
-use tokio::time::{Instant, sleep};
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
+use tonic::Status;
 
 use crate::{
     command::stack::converge::{Accepted, Converged},
@@ -32,6 +36,8 @@ const ERRORS_MAX: Duration = Duration::from_secs(20);
 /// How many requests a canary gets on average. It gets none once in 3,000 times.
 const CANARY_REQUESTS: u32 = 8;
 const ASK_EVERY: Duration = Duration::from_secs(1);
+/// Each question is a request to a proxy, and a stack may have thousands of routes.
+static QUESTIONS: Semaphore = Semaphore::const_new(128);
 
 /// How the stack answered before the deploy.
 #[derive(Debug, Default)]
@@ -50,22 +56,26 @@ enum Answer {
     Good(u32),
     Error(String),
     None(String),
-    /// The managers could not ask.
+    /// The managers know no way to ask, as for a route without a task.
     Unknown,
 }
 
 impl Answered {
     /// Asks for the routes of the request. `present` are the services before the deploy.
-    pub(super) async fn now(client: &Client, request: &pb::DeployStackRequest, present: &[pb::Service]) -> Self {
+    pub(super) async fn now(
+        client: &Client,
+        request: &pb::DeployStackRequest,
+        present: &[pb::Service],
+    ) -> Result<Self, Status> {
         let new = Vec::from_iter(request.services.iter().flat_map(routes));
         let old = Vec::from_iter(present.iter().filter_map(|it| it.spec.as_ref()).flat_map(routes));
         let is_replaced = |old: &&Route| new.iter().any(|it| it.continues(old) && it.replaces_check_of(old));
         let urls = BTreeSet::from_iter(new.iter().chain(old.iter().filter(is_replaced)).filter_map(Route::check_url));
-        let replies = join_all(Vec::from_iter(urls.iter().map(|url| trace(client, url)))).await;
+        let replies = try_join_all(Vec::from_iter(urls.iter().map(|url| trace(client, url)))).await?;
         let replies = BTreeMap::from_iter(urls.into_iter().zip(replies).filter_map(|(url, it)| Some((url, it?))));
         let asked = pb::ListStacksRequest { stacks: vec![request.name.clone()], with_releases: true };
         let stack = client.control().list_stacks(asked).await.ok().and_then(|it| it.into_inner().stacks.pop());
-        Self::of(&new, &old, &replies, &stack.unwrap_or_default())
+        Ok(Self::of(&new, &old, &replies, &stack.unwrap_or_default()))
     }
 
     fn of(new: &[Route], old: &[Route], replies: &BTreeMap<String, pb::TraceReply>, stack: &pb::Stack) -> Self {
@@ -148,14 +158,17 @@ impl Answered {
     }
 
     /// Asks for a canary's URL until it has probably had a request, and judges only its own answers.
-    async fn canary_fault(&self, client: &Client, service: &str, route: Route) -> Option<String> {
-        let url = route.check_url().filter(|url| self.has_url(url))?;
-        let requests = CANARY_REQUESTS * 100 / route.weight.map(u32::from).filter(|weight| *weight > 0)?;
+    async fn canary_fault(&self, client: &Client, service: &str, route: Route) -> Result<Option<String>, Status> {
+        let url = route.check_url().filter(|url| self.has_url(url));
+        let Some((url, weight)) = url.zip(route.weight.map(u32::from).filter(|weight| *weight > 0)) else {
+            return Ok(None);
+        };
+        let requests = CANARY_REQUESTS * 100 / weight;
         let end = Instant::now() + ERRORS_MAX;
         loop {
             let mut fault = None;
             for _ in 0..requests {
-                if let Some(reply) = trace(client, &url).await.filter(|reply| has_failed_at(reply, service))
+                if let Some(reply) = trace(client, &url).await?.filter(|reply| has_failed_at(reply, service))
                     && let Answer::Error(why) | Answer::None(why) = self.judge(&route, &url, answer(reply))
                 {
                     fault = Some(why);
@@ -164,33 +177,38 @@ impl Answered {
                     break;
                 }
             }
-            let why = fault?;
+            let Some(why) = fault else { return Ok(None) };
             if Instant::now() >= end {
-                return Some(format!("{url} answered before this deploy, and now fails at its canary: {why}"));
+                return Ok(Some(format!("{url} answered before this deploy, and now fails at its canary: {why}")));
             }
             sleep(ASK_EVERY).await;
         }
     }
 
     /// An answer with an error is only a warning if there was no good one before, because some APIs always have one at their root.
-    async fn fault(&self, client: &Client, route: &Route) -> Option<String> {
-        let (url, end) = (route.check_url()?, Instant::now() + ERRORS_MAX);
+    async fn fault(&self, client: &Client, route: &Route) -> Result<Option<String>, Status> {
+        let (Some(url), mut end) = (route.check_url(), None) else { return Ok(None) };
         loop {
-            match self.judge(route, &url, ask(client, &url).await) {
+            let answer = trace(client, &url).await?.map_or(Answer::Unknown, answer);
+            // The first question may have waited for its turn.
+            let end = *end.get_or_insert_with(|| Instant::now() + ERRORS_MAX);
+            match self.judge(route, &url, answer) {
                 Answer::Good(status @ 400..) if self.found.contains(&url) => {
                     out::note(format!("warning: {url} answered before this deploy, and now answers with {status}"));
-                    return None;
+                    return Ok(None);
                 }
-                Answer::Good(_) | Answer::Unknown => return None,
+                Answer::Good(_) | Answer::Unknown => return Ok(None),
                 Answer::Error(why) if !self.has_url(&url) => {
                     out::note(format!(
                         "warning: {url} fails: {why}; if it should, give its route check=PATH or check=none"
                     ));
-                    return None;
+                    return Ok(None);
                 }
                 Answer::Error(_) | Answer::None(_) if Instant::now() < end => sleep(ASK_EVERY).await,
-                Answer::None(why) => return Some(format!("{url} does not answer: {why}")),
-                Answer::Error(why) => return Some(format!("{url} answered before this deploy, and now fails: {why}")),
+                Answer::None(why) => return Ok(Some(format!("{url} does not answer: {why}"))),
+                Answer::Error(why) => {
+                    return Ok(Some(format!("{url} answered before this deploy, and now fails: {why}")));
+                }
             }
         }
     }
@@ -204,13 +222,23 @@ fn urls(spec: &pb::ServiceSpec) -> impl Iterator<Item = String> {
     routes(spec).filter_map(|route| route.check_url())
 }
 
-async fn trace(client: &Client, url: &str) -> Option<pb::TraceReply> {
-    let asked = pb::TraceRequest { from: url.to_owned(), is_brief: true, ..Default::default() };
-    Some(client.diagnosis().trace(asked).await.ok()?.into_inner())
-}
-
-async fn ask(client: &Client, url: &str) -> Answer {
-    trace(client, url).await.map_or(Answer::Unknown, answer)
+/// `None` if the managers refuse the question, as they do if there is no such route. Fails if no manager has answered it.
+async fn trace(client: &Client, url: &str) -> Result<Option<pb::TraceReply>, Status> {
+    use tonic::Code::{FailedPrecondition, InvalidArgument, NotFound, PermissionDenied};
+    let (_turn, end) = (QUESTIONS.acquire().await, Instant::now() + ERRORS_MAX);
+    loop {
+        let asked = pb::TraceRequest { from: url.to_owned(), is_brief: true, ..Default::default() };
+        match client.diagnosis().trace(asked).await {
+            Ok(reply) => return Ok(Some(reply.into_inner())),
+            Err(status)
+                if [NotFound, PermissionDenied, InvalidArgument, FailedPrecondition].contains(&status.code()) =>
+            {
+                return Ok(None);
+            }
+            Err(status) if Instant::now() >= end => return Err(status),
+            Err(_) => sleep(ASK_EVERY).await,
+        }
+    }
 }
 
 fn has_failed_at(reply: &pb::TraceReply, service: &str) -> bool {
@@ -251,10 +279,13 @@ pub(super) async fn faults(
                 match route.weight {
                     None => answered.fault(client, &route).await,
                     Some(_) if accepted.changed.contains(name) => answered.canary_fault(client, name, route).await,
-                    Some(_) => None,
+                    Some(_) => Ok(None),
                 }
             });
-            (join_all(Vec::from_iter(asked)).await.into_iter().flatten().next()?, true)
+            match try_join_all(Vec::from_iter(asked)).await {
+                Ok(faults) => (faults.into_iter().flatten().next()?, true),
+                Err(status) => (format!("the routes of service {name} were not checked: {}", status.message()), false),
+            }
         };
         Some((name.clone(), Unconverged { failure: Failure::new(Exit::NotConverged, why), is_of_service }))
     });
