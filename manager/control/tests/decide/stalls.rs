@@ -51,7 +51,7 @@ fn live(lab: &mut Lab, seconds: u32, check: impl Fn(&Lab)) {
         let tasks = lab.state.tasks.values().filter(|it| it.node.is_some_and(works) && !it.status.state.is_terminal());
         let next = |is_live| if is_live { TaskState::Running } else { TaskState::Shutdown };
         let due = tasks.map(|it| (it.id, it.status.state, next(it.is_live()))).filter(|(_, now, next)| now != next);
-        Vec::from_iter(due).into_iter().for_each(|(task, _, state): (TaskId, _, _)| _ = lab.report(task, state));
+        Vec::from_iter(due).into_iter().for_each(|(task, _, state): (TaskId, _, _)| lab.report(task, state));
         lab.pass(Duration::from_millis(250));
     }
     assert_eq!(violations(&lab.state), [""; 0]);
@@ -62,7 +62,7 @@ fn all_stateless_replicas_leave_at_once_and_one_always_has_clients() {
     let changes: [fn(&mut Lab, ServiceId); 3] = [
         |_, _| {},
         |lab, _| _ = lab.drain(1, false),
-        |lab, web| _ = lab.update(web, |spec| spec.container.image = "new".to_owned()),
+        |lab, web| lab.update(web, |spec| spec.container.image = "new".to_owned()),
     ];
     for (change, replicas) in changes.into_iter().flat_map(|change| [(change, 1), (change, 3)]) {
         let (mut lab, web) = on_first_of(2, replicas, |_| {});
@@ -96,7 +96,7 @@ fn a_successor_whose_host_stalls_too_starts_on_a_third() {
     let (mut lab, web) = on_first_of(3, 1, |_| {});
     lab.liveness(1, Liveness::Down);
     lab.lead_on();
-    let second = host_of(&lab, &lab.live(web)[1]);
+    let second = host_of(&lab, lab.live(web)[1]);
     stall(&mut lab, second);
     live(&mut lab, 1, |_| {});
     assert_eq!(hosts_with_clients(&lab, web), [5 - second]);

@@ -94,7 +94,7 @@ impl World {
         // A port leads to no unproven task: its host cannot tell it from a release that would have failed.
         let knows =
             |host: &Host, id: &TaskId| host.received().tasks.get(id).is_some_and(|task| facts::is_running(task));
-        let has_served = |id: &&TaskId| knows(host, *id) && self.host_of(**id).is_some_and(|own| knows(own, *id));
+        let has_served = |id: &&TaskId| knows(host, id) && self.host_of(**id).is_some_and(|own| knows(own, id));
         let by_port = ways.remove(&Way::Port).unwrap_or_default();
         if let Some(sound) = working.iter().find(has_served).filter(|_| !by_port.is_empty())
             && by_port.iter().all(|id| !self.is_up_for(host, *id))
