@@ -44,8 +44,32 @@ pub(crate) fn world(kernel: &Namespaces, namespaces: &BTreeSet<Ns>) -> Result<Wo
             read.insert(*ns, Reading::take(namespace, kernel)?);
         }
     }
-    let world = read.iter().map(|(ns, reading)| (*ns, reading.seen(&read).into())).collect();
+    let ends = other_ends(&read);
+    let world = read.iter().map(|(ns, reading)| (*ns, reading.seen(*ns, &ends).into())).collect();
     Ok(World { namespaces: world })
+}
+
+/// The other end of each veth link, by its namespace and index.
+type Ends = BTreeMap<(Ns, u32), (Ns, LinkName)>;
+
+/// Pairs the veth links of these namespaces. Many have the same indices, and each guess costs a request, so an end that has
+/// its pair is not tried again.
+fn other_ends(all: &BTreeMap<Ns, Reading>) -> Ends {
+    let (mut ends, mut single) = (Ends::new(), BTreeMap::<_, Vec<_>>::new());
+    for (ns, reading) in all {
+        for (index, veth) in &reading.veths {
+            let others = single.entry((veth.peer, *index)).or_default();
+            match others.iter().position(|other: &Ns| reading.knows(&all[other].namespace, veth.peer_ns)) {
+                Some(at) => {
+                    let other = others.remove(at);
+                    ends.insert((*ns, *index), (other, all[&other].veths[&veth.peer].name.clone()));
+                    ends.insert((other, veth.peer), (*ns, veth.name.clone()));
+                }
+                None => single.entry((*index, veth.peer)).or_default().push(*ns),
+            }
+        }
+    }
+    ends
 }
 
 /// One namespace. Its veth links do not know their other ends yet.
@@ -332,18 +356,14 @@ impl Reading {
         Ok(())
     }
 
-    /// The namespace. Each veth link gets its other end, if that is in one of `all`.
-    fn seen(&self, all: &BTreeMap<Ns, Reading>) -> NamespaceState {
+    /// The namespace. Each veth link gets its other end, if that is among the `ends`.
+    fn seen(&self, ns: Ns, ends: &Ends) -> NamespaceState {
         let mut seen = self.seen.clone();
         for (index, veth) in &self.veths {
-            let other = all.iter().find_map(|(ns, reading)| {
-                let end = reading.veths.get(&veth.peer).filter(|end| end.peer == *index)?;
-                self.knows(&reading.namespace, veth.peer_ns).then(|| (*ns, end.name.clone()))
-            });
             if let Some(Link { kind: LinkKind::Veth { peer }, .. }) =
                 seen.links.get_mut(&veth.name).map(|link| &mut **link)
             {
-                *peer = other;
+                *peer = ends.get(&(ns, *index)).cloned();
             }
         }
         seen

@@ -19,20 +19,25 @@ const NO_MACVLAN: Cause = Cause::NoSuchKind { kind: "macvlan", option: "CONFIG_M
 const NO_VLAN: Cause = Cause::NoSuchKind { kind: "VLAN", option: "CONFIG_VLAN_8021Q", module: "8021q" };
 
 impl Run<'_> {
-    /// Creates the link in the namespace where its UDP socket must stay, and moves it.
+    /// Asks for the link in the namespace where its UDP socket must stay.
     pub(super) fn add_vxlan(&self, op: &Op) -> Result<(), Cause> {
         let Op::AddVxlan { link, vni, local, port, through, mtu, .. } = op else { return Ok(()) };
         let Some(namespace) = self.namespace(op)? else { return Ok(()) };
         let Some(through) = self.kernel.namespace(*through).map_err(Box::new)? else {
             return Err(Box::new(Error::Absent(*through)).into());
         };
+        let mut socket = through.route();
+        // A move would wait for a grace period of RCU. But older kernels refuse a name that the socket's namespace has.
+        match socket.ask_one(request::vxlan(link, *vni, *local, *port, *mtu, namespace.as_fd())) {
+            Err(refusal) if refusal.errno == Errno::EEXIST => {}
+            made => return Ok(made?),
+        }
         // The name has our prefix. If the daemon is killed here, the next one recognises the leftover link and deletes
         // it.
         let passing: LinkName = format!("{}{:x}", shoal_plan::names::PASSING_PREFIX, vni.get())
             .parse()
             .expect("a prefix of 4 bytes and 6 hex digits are a link name");
-        let make = request::vxlan(&passing, *vni, *local, *port, *mtu);
-        let mut socket = through.route();
+        let make = request::vxlan(&passing, *vni, *local, *port, *mtu, through.as_fd());
         match create(&mut socket, &passing, make) {
             // The kernel allows one link for each VNI and port (vxlan_config_validate() in drivers/net/vxlan).
             Err(refusal) if refusal.errno == Errno::EEXIST => {

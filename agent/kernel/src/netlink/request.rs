@@ -51,15 +51,15 @@ pub(crate) fn delete_link(name: &LinkName) -> Vec<u8> {
     encode(&RouteNetlinkMessage::DelLink(named(name).build()), 0)
 }
 
-/// A vxlan link that learns nothing, and answers for its configured neighbours (`proxy`). Create it in the namespace
-/// where its UDP socket must stay, then use [`move_to`].
-pub(crate) fn vxlan(name: &LinkName, vni: Vni, local: IpAddr, port: u16, mtu: Mtu) -> Vec<u8> {
+/// A vxlan link that learns nothing, and answers for its configured neighbours (`proxy`). Its UDP socket is in the
+/// namespace that gets the request, and the link itself in `to`.
+pub(crate) fn vxlan(name: &LinkName, vni: Vni, local: IpAddr, port: u16, mtu: Mtu, to: BorrowedFd<'_>) -> Vec<u8> {
     let link = LinkVxlan::new(name.as_str(), vni.get()).port(port).learning(false).proxy(true).mtu(mtu.get());
     let link = match local {
         IpAddr::V4(ip) => link.local(ip),
         IpAddr::V6(ip) => link.local6(ip),
     };
-    create(link.build())
+    create(link.setns_by_fd(to.as_raw_fd()).build())
 }
 
 /// A WireGuard link. Create it in the namespace where its UDP socket must stay, then use [`move_to`].

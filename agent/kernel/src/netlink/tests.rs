@@ -45,14 +45,13 @@ fn sh(ns: &Ns, line: &str) -> String {
 }
 
 #[test]
-fn a_vxlan_link_moves_to_its_sandbox_under_its_new_name() {
+fn a_vxlan_link_is_created_in_its_sandbox_and_leaves_its_socket_behind() {
     let (mut host, mut sandbox) = (fresh(), fresh());
-    host.route
-        .ask_one(request::vxlan(&name("tmp0"), 4097.try_into().unwrap(), [192, 0, 2, 1].into(), 4789, MTU))
-        .unwrap();
-    let index = route::index(&mut host.route, "tmp0").unwrap();
-    host.route.ask_one(request::move_to(index, &name("vx0"), sandbox.fd.as_fd())).unwrap();
-    assert!(route::index(&mut host.route, "tmp0").is_err());
+    let (vni, local) = (4097.try_into().unwrap(), [192, 0, 2, 1].into());
+    host.route.ask_one(request::vxlan(&name("vx0"), vni, local, 4789, MTU, sandbox.fd.as_fd())).unwrap();
+    assert!(route::index(&mut host.route, "vx0").is_err());
+    sh(&sandbox, "ip link set vx0 up");
+    assert_eq!([&host, &sandbox].map(|ns| sh(ns, "ss -Huan").contains(":4789")), [true, false]);
     assert!(route::index(&mut sandbox.route, "vx0").is_ok());
     let seen = sh(&sandbox, "ip -d link show vx0");
     for word in ["vxlan id 4097", "local 192.0.2.1", "dstport 4789", "nolearning", "proxy"] {
@@ -95,10 +94,8 @@ fn one_request_makes_both_ends_of_a_veth_pair_where_they_belong() {
 #[test]
 fn forwarding_entries_go_to_the_link_and_to_its_bridge() {
     let mut sandbox = fresh();
-    sandbox
-        .route
-        .ask_one(request::vxlan(&name("vx0"), 4097.try_into().unwrap(), [192, 0, 2, 1].into(), 4789, MTU))
-        .unwrap();
+    let (vni, local) = (4097.try_into().unwrap(), [192, 0, 2, 1].into());
+    sandbox.route.ask_one(request::vxlan(&name("vx0"), vni, local, 4789, MTU, sandbox.fd.as_fd())).unwrap();
     sh(&sandbox, "ip link add br0 type bridge; ip link set vx0 master br0 up; ip link set br0 up");
     let vx0 = route::index(&mut sandbox.route, "vx0").unwrap();
     let many: Vec<_> = (0..2000u16)
