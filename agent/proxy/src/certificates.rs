@@ -41,7 +41,7 @@ impl Certificates {
     pub(crate) fn new(table: watch::Receiver<Arc<Table>>) -> Result<Self, Box<dyn Error + Send + Sync>> {
         let made = rcgen::generate_simple_self_signed(["shoal.invalid".to_owned()])?;
         let pair = KeyPair { chain: made.cert.pem(), key: Content(made.signing_key.serialize_pem().into()) };
-        Ok(Self { named: Mutex::default(), fallback: Arc::new(load(&pair)?), table })
+        Ok(Self { named: Mutex::default(), fallback: load(&pair, None)?, table })
     }
 
     pub(crate) fn has_any(&self) -> bool {
@@ -49,9 +49,13 @@ impl Certificates {
     }
 
     pub(crate) fn replace(&self, all: &BTreeMap<HostName, KeyPair>) {
+        let before = self.named.lock().clone();
         let usable = all.iter().filter_map(|(host, pair)| {
-            let key = load(pair).inspect_err(|error| tracing::warn!(%host, %error, "cannot use a certificate"));
-            Some((host.clone(), Arc::new(key.ok()?)))
+            let key = load(pair, before.get(host));
+            Some((
+                host.clone(),
+                key.inspect_err(|error| tracing::warn!(%host, %error, "cannot use a certificate")).ok()?,
+            ))
         });
         let usable = usable.collect();
         *self.named.lock() = usable;
@@ -66,9 +70,13 @@ impl Certificates {
     }
 }
 
-fn load(pair: &KeyPair) -> Result<CertifiedKey, Box<dyn Error + Send + Sync>> {
-    let chain = CertificateDer::pem_slice_iter(pair.chain.as_bytes()).collect::<Result<_, _>>()?;
-    Ok(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(&pair.key.0)?, &provider())?)
+/// Reading a key takes long, so it stays if the chain is that of `before`.
+fn load(pair: &KeyPair, before: Option<&Arc<CertifiedKey>>) -> Result<Arc<CertifiedKey>, Box<dyn Error + Send + Sync>> {
+    let chain: Vec<_> = CertificateDer::pem_slice_iter(pair.chain.as_bytes()).collect::<Result<_, _>>()?;
+    if let Some(same) = before.filter(|it| it.cert == chain) {
+        return Ok(Arc::clone(same));
+    }
+    Ok(Arc::new(CertifiedKey::from_der(chain, PrivateKeyDer::from_pem_slice(&pair.key.0)?, &provider())?))
 }
 
 impl ResolvesServerCert for Certificates {

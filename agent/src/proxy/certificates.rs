@@ -9,12 +9,16 @@ use std::{
     path::Path,
     sync::Arc,
 };
-use tokio::{sync::watch, time::timeout};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
 
 use super::held::{Held, MemoryFile};
 use crate::files::{ANSWER_TIMEOUT, ManagerClient};
 
 const FILE: &str = "certificates";
+const PAUSE_FACTOR: u32 = 8;
 
 pub(crate) type KeyPairs = Arc<BTreeMap<HostName, KeyPair>>;
 
@@ -48,7 +52,10 @@ impl Certificates {
         let pair =
             |it: pb::SentCertificate| Some((it.host.parse().ok()?, KeyPair { chain: it.chain, key: Content(it.key) }));
         all.extend(reply.certificates.into_iter().filter_map(pair));
+        // This and the proxy read all certificates each time. So while thousands are made, the pause lets them come in batches.
+        let began = Instant::now();
         self.hold(up_to, Arc::new(all));
+        sleep(began.elapsed() * PAUSE_FACTOR).await;
         Some(())
     }
 

@@ -84,6 +84,7 @@ pub(super) async fn of_services(
     let (names, end) = (BTreeSet::from_iter(routed.map(|spec| &spec.name)), Instant::now() + CERTIFICATE_TIMEOUT);
     let mut is_said = false;
     while !names.is_empty() {
+        let asked = Instant::now();
         let mut routes = list(client).await?;
         routes.retain(|it| names.contains(&it.service));
         let awaited = routes.iter().find(|it| it.is_pending && it.error.is_empty());
@@ -91,7 +92,8 @@ pub(super) async fn of_services(
         if !awaited.certificate.is_empty() && !std::mem::replace(&mut is_said, true) {
             out::note(format!("waiting for the certificate of {}", awaited.route));
         }
-        sleep(CERTIFICATE_POLL).await;
+        // A long list must not keep the manager from making the certificates.
+        sleep(CERTIFICATE_POLL.max(asked.elapsed() * 4)).await;
     }
     Ok(Vec::new())
 }
