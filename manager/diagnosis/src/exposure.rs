@@ -7,7 +7,7 @@ use shoal_common::{
     route::{Guard, Route, is_below, nearest},
     service::ServiceSpec,
 };
-use shoal_state::{Command, Service, State, table::sides};
+use shoal_state::{Command, Service, Sites, State, table::sides};
 use std::collections::BTreeSet;
 
 /// How many ports the command in a refusal names. A range may have thousands.
@@ -34,13 +34,14 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
         let all = state.services.values().map(|service| &service.spec);
         Vec::from_iter(all.filter(|spec| are_together(spec, first)))
     });
-    let old_routes = Vec::from_iter(old.iter().flat_map(|spec| &spec.routes));
+    let (sites_before, sites) = (before.sites(), after.sites());
+    let old_routes = BTreeSet::from_iter(old.iter().flat_map(|spec| &spec.routes).map(|it| (&it.host, &it.path)));
     let new_routes = Vec::from_iter(new.iter().flat_map(|spec| &spec.routes));
-    let is_public = |state: &State, route: &Route| state.guard_at(route).is_none_or(|guard| admits_everybody(&guard));
-    let is_new = |route: &Route| !old_routes.iter().any(|old| old.has_address_of(route));
-    let is_added = |route: &Route| is_new(route) || (is_public(before, route) && !is_public(&after, route));
+    let is_public =
+        |sites: &Sites<'_>, route: &Route| sites.guard_at(route).is_none_or(|guard| admits_everybody(&guard));
+    let is_new = |route: &Route| !old_routes.contains(&(&route.host, &route.path));
+    let is_added = |route: &Route| is_new(route) || (is_public(&sites_before, route) && !is_public(&sites, route));
     let adds_route = new_routes.iter().any(|route| is_added(route));
-    let all_routes = Vec::from_iter(after.routes().map(|(_, route)| route));
 
     let mut lines = Vec::new();
     for spec in new.iter().filter(|_| !new_routes.is_empty()) {
@@ -50,8 +51,8 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
         let unbound = Vec::from_iter(unbound.filter(|port| is_deployed || adds_route || !had(port)));
         lines.extend(of_ports(spec, &unbound, old.iter().any(|old| old.name == spec.name)));
         for route in &spec.routes {
-            let Some(above) = guarded_above(&after, &all_routes, route) else { continue };
-            let was_open = !is_new(route) && before.guard_at(route).is_some_and(|guard| guard.is_open());
+            let Some(above) = guarded_above(&sites, route) else { continue };
+            let was_open = !is_new(route) && sites_before.guard_at(route).is_some_and(|guard| guard.is_open());
             if !was_open || (new_routes.contains(&above) && (is_deployed || is_added(above))) {
                 lines.push(of_route(route, above));
             }
@@ -63,7 +64,7 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
         let others = after.services.values().map(|it| &it.spec).filter(|it| is_loose(it) && it.name != first.name);
         let is_near = |route: &&Route| first.routes.iter().any(|own| own.host == route.host || own.host.is_wildcard());
         for route in others.flat_map(|spec| &spec.routes).filter(is_near) {
-            let above = guarded_above(&after, &all_routes, route);
+            let above = guarded_above(&sites, route);
             let is_own = |above: &&Route| first.routes.iter().any(|own| own.has_address_of(above)) && is_added(above);
             lines.extend(above.filter(is_own).map(|above| of_route(route, above)));
         }
@@ -113,7 +114,8 @@ fn are_together(one: &ServiceSpec, other: &ServiceSpec) -> bool {
 }
 
 /// The guarded route that would get the requests for this one, if this one has no guard and leads to tasks.
-fn guarded_above<'r>(state: &State, all: &[&'r Route], route: &Route) -> Option<&'r Route> {
+fn guarded_above<'r>(sites: &Sites<'r>, route: &Route) -> Option<&'r Route> {
+    let all = sites.around(&route.host);
     let is_open_redirect = |it: &Route| it.options.redirect.is_some() && it.options.guard.is_open();
     let covers =
         |it: &&Route| it.host == route.host && it.path != route.path && is_below(route.path.as_bytes(), &it.path);
@@ -122,7 +124,7 @@ fn guarded_above<'r>(state: &State, all: &[&'r Route], route: &Route) -> Option<
     let is_other = |it: &&Route| if is_covered { covers(it) } else { it.host != route.host };
     let others = Vec::from_iter(all.iter().copied().filter(is_other).filter(|it| !is_open_redirect(it)));
     let above = nearest(&others, route).filter(|_| route.options.redirect.is_none())?;
-    (state.guard_at(route)?.is_open() && !admits_everybody(&state.guard_at(above)?)).then_some(above)
+    (sites.guard_at(route)?.is_open() && !admits_everybody(&sites.guard_at(above)?)).then_some(above)
 }
 
 fn admits_everybody(guard: &Guard) -> bool {

@@ -17,9 +17,10 @@ pub(super) fn warnings(before: &State, after: &State, rights: Rights<'_>, comman
         }
         _ => Vec::new(),
     };
+    let (old, new) = (before.sites(), after.sites());
     let warning = |route: &Route| {
-        let (address, was) = (route.address(), before.guard_at(route).filter(|guard| !guard.is_open())?);
-        let is = after.guard_at(route)?;
+        let (address, was) = (route.address(), old.guard_at(route).filter(|guard| !guard.is_open())?);
+        let is = new.guard_at(route)?;
         let lost = [
             ("auth", was.auth.is_some() && is.auth.is_none()),
             ("allow", !was.allowed.is_empty() && is.allowed.is_empty()),

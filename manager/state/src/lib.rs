@@ -48,8 +48,8 @@ pub use state::takeover::{path_after_rename, written_by_both};
 pub use state::{
     Attempt, Attempts, Claim, Cluster, Container, Data, DataPath, Database, Domain, Event, File, FileVersion, Floating,
     Former, Guest, Happened, Key, KnownCopy, Machines, Network, Node, Order, Policy, Preparation, Recognition, Record,
-    Repository, Reservation, RestoreRequest, Rotation, Service, SlotSnapshots, Stack, State, Subject, Sweeps, Takeover,
-    Task, TaskSpec, TriedHosts, Undo, UpdateStatus, Upload, User, VolumeHistory, Workload, called,
+    Repository, Reservation, RestoreRequest, Rotation, Service, Sites, SlotSnapshots, Stack, State, Subject, Sweeps,
+    Takeover, Task, TaskSpec, TriedHosts, Undo, UpdateStatus, Upload, User, VolumeHistory, Workload, called,
 };
 pub use table::Table;
 pub use view::{View, assignment, view, view_after};

@@ -98,6 +98,7 @@ pub use route::{Attempts, Domain, Proxy};
 pub use service::{Earlier, Former, PendingRoutes, Run, Service, ServiceKey, UpdateStatus, Vip};
 pub use silence::Census;
 pub(crate) use silence::lease_of;
+pub use site::Sites;
 pub use snapshot::{
     Attempt, Order, Replaced, Repository, RestoreRequest, Restored, Saved, Setup, SlotSnapshots, Snapshots, Undo,
     VolumeHistory,

@@ -94,7 +94,7 @@ impl State {
                 "its canary {service} has another auth or allow; remove them there, because those of the route cover it"
             )
         } else if main.is_empty()
-            && !before.guard_at(canary).unwrap_or_default().is_open()
+            && !before.sites().guard_at(canary).unwrap_or_default().is_open()
             && self.routes_at(canary).all(|it| it.options.guard.is_open())
             && before.has_route(service, canary)
         {

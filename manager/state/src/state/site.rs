@@ -6,10 +6,37 @@ use shoal_common::{
     file::{FileKind, FileName},
     route::{Guard, HostName, Route, nearest},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Domain, FileVersion, State};
 use crate::command::CertificateSource;
+
+/// The routes of a state by their names, so that a question about one does not read the others.
+#[derive(Debug)]
+pub struct Sites<'s> {
+    state: &'s State,
+    routes: BTreeMap<&'s str, Vec<&'s Route>>,
+}
+
+impl<'s> Sites<'s> {
+    fn of(&self, name: &str) -> &[&'s Route] {
+        self.routes.get(name).map_or(&[], Vec::as_slice)
+    }
+
+    /// The routes of a name, and those of its wildcard.
+    pub fn around(&self, host: &HostName) -> Vec<&'s Route> {
+        let wildcard = HostName::wildcard_of(host.as_str()).unwrap_or_default();
+        [self.of(host.as_str()), self.of(&wildcard)].concat()
+    }
+
+    /// The `auth` and `allow` that the requests for this name and path meet. `None` if they have no route.
+    pub fn guard_at(&self, address: &Route) -> Option<Guard> {
+        let routes = self.of(self.state.serving_name(&address.host).as_str());
+        let nearest = nearest(routes, address)?;
+        let guards = routes.iter().filter(|route| route.has_address_of(nearest)).map(|route| &route.options.guard);
+        guards.min_by_key(|guard| guard.is_open()).cloned()
+    }
+}
 
 impl State {
     /// The routes of all services that have this name and path.
@@ -17,12 +44,10 @@ impl State {
         self.routes().map(|(_, route)| route).filter(|route| route.has_address_of(address))
     }
 
-    /// The `auth` and `allow` that the requests for this name and path meet. `None` if they have no route.
-    pub fn guard_at(&self, address: &Route) -> Option<Guard> {
-        let name = self.serving_name(&address.host);
-        let routes = Vec::from_iter(self.routes().map(|(_, route)| route).filter(|route| route.host == *name));
-        let guards = self.routes_at(nearest(&routes, address)?).map(|route| &route.options.guard);
-        guards.min_by_key(|guard| guard.is_open()).cloned()
+    pub fn sites(&self) -> Sites<'_> {
+        let mut routes = BTreeMap::<_, Vec<_>>::new();
+        self.routes().for_each(|(_, route)| routes.entry(route.host.as_str()).or_default().push(route));
+        Sites { state: self, routes }
     }
 
     /// The routes as they will be when the services that deploys have pruned are gone. Nothing else in it is of use.
