@@ -104,8 +104,7 @@ pub struct TaskPath {
 
 impl TaskPath {
     pub fn new(sidecar: Option<Name>, path: &str) -> Self {
-        let parts = Vec::from_iter(path.split('/').filter(|part| !matches!(*part, "" | ".")));
-        Self { sidecar, path: format!("/{}", parts.join("/")) }
+        Self { sidecar, path: format!("/{}", Vec::from_iter(parts(path)).join("/")) }
     }
 
     pub fn path(&self) -> &str {
@@ -114,7 +113,7 @@ impl TaskPath {
 
     /// Whether a mount's target names this path.
     pub fn is_at(&self, target: &str) -> bool {
-        Self::new(None, target).path == self.path
+        parts(target).eq(parts(&self.path))
     }
 
     /// The source under which a slot claims the volume without a name at this path.
@@ -160,6 +159,10 @@ impl TaskPath {
         let name = format!("{}{}-{digest:08x}", prefix(slot), &shown[..shown.len().min(PATH_IN_NAME_BYTES)]);
         name.parse().expect("a service's name, a slot and letters make a volume's name")
     }
+}
+
+fn parts(path: &str) -> impl Iterator<Item = &str> {
+    path.split('/').filter(|part| !matches!(*part, "" | "."))
 }
 
 /// A slot of a global service is known by its host, whose node id changes when it joins again.

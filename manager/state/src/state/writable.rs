@@ -79,7 +79,11 @@ impl Task {
 
     /// The reported mount of the data that a claim has under this source.
     pub(crate) fn mount_of(&self, source: &str) -> Option<&WritableMount> {
-        self.mounts.iter().find(|mount| self.source_of(mount).as_deref() == Some(source))
+        // `source_of` reads all mounts of the spec, so it gets only those that may have this source.
+        let asked = Vec::from_iter(self.spec.mounts().filter(|it| it.claimed_source() == Some(source)));
+        let may_have_it =
+            |it: &&WritableMount| it.behind == MountKind::Unnamed || asked.iter().any(|own| it.at.is_at(&own.target));
+        self.mounts.iter().filter(may_have_it).find(|mount| self.source_of(mount).as_deref() == Some(source))
     }
 
     /// Whether the task has, or will have, the data that its slot claims under this source.

@@ -100,8 +100,9 @@ impl State {
     fn note_database(&mut self, of: &SlotName, task: &Task, mount: &WritableMount, source: &str, at: TaskPath) {
         let Some((holds, container)) = mount.holds.zip(task.spec.container_of(&mount.at)) else { return };
         // A task may mount several directories of one volume.
-        let mut same = task.mounts.iter().filter(|it| task.source_of(it) == task.source_of(mount));
-        let first = same.find(|it| it.holds.is_some_and(Holds::is_database));
+        let mut databases = task.mounts.iter().filter(|it| it.holds.is_some_and(Holds::is_database));
+        let own = task.source_of(mount);
+        let first = databases.find(|it| task.source_of(it) == own);
         if holds == Holds::Unknown
             || first.is_some_and(|it| it.at != mount.at)
             || ONE_OFF.is_set(&task.spec.container.labels)
