@@ -54,7 +54,7 @@ impl Etcd {
         etcd.leader = eventually("etcd has a leader", START_TIMEOUT, || {
             for member in &mut etcd.members {
                 let ended = member.try_wait()?;
-                ensure!(ended.is_none(), "a member ended; is etcd installed (apt-get install etcd-server)?");
+                ensure!(ended.is_none(), "a member ended; is etcd in the PATH?");
             }
             let leads = |n: &u16| runtime.block_on(async { Client::new(&client_url(*n)).ok()?.leads().await.ok() });
             let leader = MEMBERS.into_iter().find(|n| leads(n) == Some(true));

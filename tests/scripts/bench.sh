@@ -39,6 +39,21 @@ else
     [ ! -e "$SHOAL-supervisor" ] || cp "$SHOAL-supervisor" target/bench
     built=target/bench
 fi
+# Unpacks these packages of Debian's next release, whose programs are faster than those of this one. They come first in the PATH.
+newer() {
+    local dir=$PWD/target/peers package
+    local apt=(apt-get -qq -o "Dir::Etc::SourceList=$dir/sources.list" -o Dir::Etc::SourceParts=/dev/null -o "Dir::State::Lists=$dir/lists"
+        -o "Dir::Cache=$dir/cache" -o Dir::State::status=/dev/null -o APT::Sandbox::User=root)
+    mkdir -p "$dir"/{lists/partial,cache}
+    for package in "$@"; do
+        [ ! -e "$dir/usr/share/doc/$package" ] || continue
+        # shellcheck disable=SC2016 # apt expands it
+        apt-get indextargets --format 'deb [signed-by=/usr/share/keyrings/debian-archive-keyring.gpg] $(REPO_URI) forky main' \
+            'Label: Debian' | sed -n 1p >"$dir/sources.list"
+        (cd "$dir" && "${apt[@]}" update && "${apt[@]}" download "$package" && dpkg -x "$package"_*.deb . && rm "$package"_*.deb)
+    done
+    PATH=$dir/usr/bin:$dir/usr/sbin:$PATH
+}
 if [ "${1:-}" = list ]; then
     "$built/shoal-bench" || true
     exit
@@ -47,7 +62,8 @@ if [ "${1:-}" = encrypted ]; then
     have iperf3 || install_packages iperf3
     [ "${2:-}" != --vm ] || VM_PACKAGES=wireguard-tools VM_MINUTES=15 \
         exec tests/scripts/vm.sh tests/bench/encrypted.sh "$built/shoal" "$(command -v iperf3)" "$(command -v tc)"
-    have wg && have wireguard-go || install_packages wireguard-tools wireguard-go
+    have wg || install_packages wireguard-tools
+    newer wireguard-go
     PATH=$PWD/$built:$PATH exec sh tests/bench/encrypted.sh
 fi
 [ "${1:-}" != snapshots ] || exec tests/scripts/snapshots.sh pause 10 "$built/shoal"
@@ -68,8 +84,10 @@ rows=("$@")
 [ $# -gt 0 ] || rows=(replicas release small stack traffic front names guests agents tasks overlay scale together global failover burn writes)
 # Installs a program if a row or peer of this name was asked for: needs NAME PROGRAM PACKAGE…
 needs() { [[ " ${rows[*]}" != *" $1"* ]] || have "$2" || install_packages "${@:3}"; }
-needs etcd etcd etcd-server
-needs swarm dockerd docker.io iptables
+[[ " ${rows[*]} " != *" etcd "* ]] || newer etcd-server
+[[ " ${rows[*]} " != *" swarm "* ]] || newer docker.io docker-cli containerd
+needs swarm runc runc
+needs swarm iptables iptables
 needs traffic iperf3 iperf3
 needs front iperf3 iperf3
 needs guests /usr/lib/cni/bridge containernetworking-plugins

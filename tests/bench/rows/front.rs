@@ -1,15 +1,11 @@
 //! Measures what a policy and the routing mesh cost, beside the open overlay.
 
-use std::{
-    io::Read as _,
-    net::{TcpListener, TcpStream},
-    time::{Duration, Instant},
-};
+use std::time::Duration;
 
 use anyhow::ensure;
 use shoal_tests::{Lab, Shape, eventually};
 
-use super::traffic::rate;
+use super::traffic::{IPERF, connects, rate};
 use crate::{
     args::Size,
     ends::{self, End, NAMES},
@@ -18,8 +14,6 @@ use crate::{
 };
 
 const ROUNDS: usize = 15;
-const IPERF: usize = 5201;
-const CONNECTS_FOR: Duration = Duration::from_secs(1);
 const APPLY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The floor of the mesh: the first host translates one more address of its own into a plain VXLAN. `$0` is that address, `$1` the
@@ -77,23 +71,5 @@ fn applies(lab: &Lab, ends: &[End], is_enforced: bool) -> anyhow::Result<()> {
             ensure!(lab.exec(end.host, ["sh", "-c", tables])?.success()?.contains("shoal_policy") == is_enforced);
         }
         Ok(())
-    })
-}
-
-/// Connections per second, one after the other. The server closes each at once.
-fn connects(lab: &Lab, ends: &[End]) -> anyhow::Result<f64> {
-    let address = format!("{}:{IPERF}", ends[1].address);
-    let listener =
-        eventually("iperf3 has ended", APPLY_TIMEOUT, || ends[1].within(lab, || TcpListener::bind(&address)))?;
-    ends[0].within(lab, || {
-        let (begun, mut count) = (Instant::now(), 0u32);
-        // One thread is both ends, so no figure depends on how fast another one wakes.
-        while begun.elapsed() < CONNECTS_FOR {
-            let mut connection = TcpStream::connect(&address)?;
-            drop(listener.accept()?);
-            connection.read_to_end(&mut Vec::new())?;
-            count += 1;
-        }
-        Ok(f64::from(count) / begun.elapsed().as_secs_f64())
     })
 }
