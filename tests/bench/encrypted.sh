@@ -1,4 +1,5 @@
 # TCP between two lab hosts: over an overlay with each transport of the cluster, and over a WireGuard link as `wg` sets it up.
+# The floor of an overlay is a bridge and a VXLAN link that `ip` has set up in that link.
 # If the kernel has no WireGuard, that link is wireguard-go's. `tests/scripts/bench.sh encrypted` runs this.
 set -eu
 export PATH=/files:$PATH
@@ -22,13 +23,20 @@ furnish() {
         wg set wg0 listen-port 51820 private-key $work/$1.key \
             peer $(wg pubkey <"$work/$3.key") endpoint $4:51820 allowed-ips 10.3.0.0/24
         ip address add 10.3.0.$2/24 dev wg0
-        ip link set wg0 up"
+        ip link set wg0 up
+        ip netns add hand
+        ip link add hand up type bridge
+        ip link add hand-vxlan mtu 1370 master hand up type vxlan id 77 dstport 4791 remote 10.3.0.$((23 - $2))
+        ip link add hand-port mtu 1370 master hand up type veth peer name eth0 mtu 1370 netns hand
+        ip -n hand address add 10.4.0.$2/24 dev eth0
+        ip -n hand link set eth0 up"
 }
 furnish m1 11 w1 172.31.0.101 >/dev/null
 furnish w1 12 m1 172.31.0.11 >/dev/null
 inside() { echo "nsenter --net=$(on "$1" shoal inspect --format '{{.NetworkSettings.SandboxKey}}' "end-$1")"; }
 client=$(inside m1)
 on w1 iperf3 --server --daemon
+on w1 nsenter --net=/run/netns/hand iperf3 --server --daemon
 on w1 $(inside w1) iperf3 --server --daemon
 
 # rate ADDRESS [COMMAND…], in Mbit/s
@@ -60,13 +68,16 @@ table() {
         plain=$(overlay false 1450)
         encrypted=$(overlay true 1390)
         wireguard=$(rate 10.3.0.12)
-        echo "$plain $encrypted $wireguard"
+        floor=$(rate 10.4.0.12 nsenter --net=/run/netns/hand)
+        echo "$plain $encrypted $wireguard $floor"
     done >"$work/rates"
     printf '%-30s %8s %8s %8s\n' "$1" p25 median p75
     row "plain overlay, Mbit/s" '$1'
     row "encrypted overlay, Mbit/s" '$2'
     row "WireGuard, Mbit/s" '$3'
     row "encrypted / WireGuard" 'int(1000 * $2 / $3) / 1000'
+    row "floor / WireGuard" 'int(1000 * $4 / $3) / 1000'
+    row "encrypted / floor" 'int(1000 * $2 / $4) / 1000'
 }
 
 table "the processors are the limit"

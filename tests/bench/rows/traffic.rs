@@ -71,7 +71,7 @@ fn compare(
         &format!("traffic, {what}; medians of {ROUNDS} rounds, and of their ratios"),
         &[
             "hosts",
-            "by hand",
+            "bare VXLAN",
             "no VIPs",
             "beside",
             "by VIP",

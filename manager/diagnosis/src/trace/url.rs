@@ -191,3 +191,31 @@ fn proxy(answer: &Result<Answer, Unanswered>) -> (String, Option<Code>) {
         (Some(task), _) => (format!("{task} answers with {status}"), None),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixture::{cluster, create, spec};
+    use shoal_common::{
+        service::{Mode, ServiceSpec},
+        user::Principal,
+    };
+
+    #[test]
+    fn a_question_about_one_route_summarises_no_other() {
+        let allocations = |services: u32| {
+            let (mut state, url) = (cluster(), "https://r0-0.test/".parse().unwrap());
+            for n in 0..services {
+                let routes = (0..10).map(|route| format!("r{n}-{route}.test:80").parse().unwrap()).collect();
+                create(
+                    &mut state,
+                    ServiceSpec { name: format!("s{n}").parse().unwrap(), routes, ..spec(Mode::Global) },
+                );
+            }
+            let find = || drop(Routed::find(&state, state.rights(Principal::Root), &url).unwrap());
+            allocation_counter::measure(find).count_total
+        };
+        let (few, many) = (allocations(2), allocations(20));
+        assert!(many <= few + 4, "{few} and {many}");
+    }
+}
