@@ -46,14 +46,14 @@ fn trial(assignment: &Assignment) -> Option<(u16, BTreeSet<Vtep>)> {
 }
 
 async fn reached(host: &Host, port: u16, others: &BTreeSet<Vtep>) -> Reached {
-    // The trial would pass beside such a link, and the tunnel could not listen.
-    if !matches!(host.kernel().foreign_vxlan(port).await, Ok(None)) {
-        return Reached::Nobody;
-    }
     let mut answers = 0;
     if let Ok(from) = host.kernel().netns(Ns::Trial) {
         let knocks = others.iter().map(|other| knock_from(&from, (address(*other), CLOSED_PORT).into()));
         answers = join_all(Vec::from_iter(knocks)).await.iter().filter(|answer| matches!(answer, Ok(true))).count();
+    }
+    // The trial would pass beside such a link, and the tunnel could not listen. It may have come while a probe waited.
+    if !matches!(host.kernel().foreign_vxlan(port).await, Ok(None)) {
+        return Reached::Nobody;
     }
     match answers {
         all if all == others.len() => Reached::All,
