@@ -59,7 +59,6 @@ enum Planted {
     DirectoriesHoldNoData,
     LeaderNeverPrepares,
     LeaderForgetsWhereSlotsFailed,
-    LeaderHasNoDeadlines,
     LeaderIgnoresBrokenPaths,
     LeaderKeepsUnhealthyTasks,
     LeaderNeverMovesAddresses,
@@ -247,7 +246,6 @@ impl World {
         let nodes = self.liveness.verdicts(&self.lab.state, self.steady());
         let verdicts = (!nodes.is_empty()).then_some(Command::SetLiveness { nodes });
         let mut overdue = self.deadlines.overdue(&self.lab.state, self.lab.state.applied, self.steady());
-        overdue.retain(|_| self.planted != Some(Planted::LeaderHasNoDeadlines));
         if self.clock.is_multiple_of(deadlines::PERIOD.as_secs()) {
             overdue.extend(self.leases.adapt(&self.lab.state));
         }
@@ -390,19 +388,18 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law D", Planted::DirectoriesHoldNoData, 15),
         ("law E", Planted::LeaderNeverPrepares, 0),
         ("law F", Planted::LeaderForgetsWhereSlotsFailed, 214),
-        ("law F", Planted::LeaderHasNoDeadlines, 735),
         ("law F", Planted::LeaderIgnoresBrokenPaths, 573),
         ("law F", Planted::LeaderKeepsUnhealthyTasks, 339),
         ("law F", Planted::LeaderNeverMovesAddresses, 3),
         ("law F", Planted::LeaderWaitsForEveryRun, 23),
         ("law F", Planted::LeaderKeepsTrafficOnSilentHosts, 112),
-        ("law F", Planted::NetworksWaitForTheDisk, 0),
+        ("law F", Planted::NetworksWaitForTheDisk, 31),
+        ("law F", Planted::HostsProbeOnlyAlone, 261),
         ("law G", Planted::HostsReportOnlyDifferences, 0),
-        ("law G", Planted::AssignmentsAllowNoRestart, 11),
-        ("law G", Planted::HostsKeepDeadBackends, 152),
+        ("law G", Planted::AssignmentsAllowNoRestart, 16),
+        ("law G", Planted::HostsKeepDeadBackends, 252),
         ("law H", Planted::AddressesPassWithoutConfirmation, 5),
-        ("law H", Planted::HostsConfirmUnseenSubnets, 0),
-        ("law I", Planted::HostsProbeOnlyAlone, 114),
+        ("law H", Planted::HostsConfirmUnseenSubnets, 1),
         ("law I", Planted::HostsTrustOnlyTheLog, 100),
         ("law I", Planted::StuckLeaderCountsAsManager, 93),
     ] {

@@ -94,9 +94,14 @@ impl World {
         // A port leads to no unproven task: its host cannot tell it from a release that would have failed.
         let knows =
             |host: &Host, id: &TaskId| host.received().tasks.get(id).is_some_and(|task| facts::is_running(task));
-        let has_served = |id: &&TaskId| knows(host, id) && self.host_of(**id).is_some_and(|own| knows(own, id));
+        let has_served = |id: &TaskId| knows(host, id) && self.host_of(*id).is_some_and(|own| knows(own, id));
+        // A host without tasks has no rows of the overlay, but it has the port.
+        let state = host.received();
+        let tasks = state.services.named("web").into_iter().flat_map(|web| state.tasks_of_service(web.id));
+        let mut sound =
+            tasks.map(|task| task.id).filter(|id| self.answers(host, *id) && self.is_wanted_by_its_host(*id));
         let by_port = ways.remove(&Way::Port).unwrap_or_default();
-        if let Some(sound) = working.iter().find(has_served).filter(|_| !by_port.is_empty())
+        if let Some(sound) = sound.find(has_served).filter(|_| !by_port.is_empty())
             && by_port.iter().all(|id| !self.is_up_for(host, *id))
         {
             return Err(format!("law G: the port of host {} leads only to {by_port:?}, beside {sound}", host.number));
