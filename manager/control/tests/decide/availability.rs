@@ -395,7 +395,7 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law F", Planted::LeaderKeepsTrafficOnSilentHosts, 112),
         ("law F", Planted::NetworksWaitForTheDisk, 31),
         ("law F", Planted::HostsProbeOnlyAlone, 261),
-        ("law G", Planted::HostsReportOnlyDifferences, 0),
+        ("law G", Planted::HostsReportOnlyDifferences, 4712),
         ("law G", Planted::AssignmentsAllowNoRestart, 16),
         ("law G", Planted::HostsKeepDeadBackends, 252),
         ("law H", Planted::AddressesPassWithoutConfirmation, 5),
