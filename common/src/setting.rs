@@ -27,6 +27,8 @@ pub(crate) const STOPPED: Text = Text("shoal.stopped");
 
 /// On a service: paths that its mounts create only if no host that may run it has them.
 pub const CREATE_ONCE: List = List("shoal.create-once");
+/// On a group: each item of [`GIVES_UP`], after the member that has it and a blank.
+const GIVEN_UP_BY: List = List("shoal.given-up-by");
 /// On a service whose stop is not confirmed: each host that had a task then, with its id, the task and its name.
 pub const LAST_TASKS: List = List("shoal.stopped.tasks");
 
@@ -90,6 +92,23 @@ pub fn add_of_sidecar(labels: &mut Labels, sidecar: &str, mut own: Labels) -> Re
         }
     }
     Ok(())
+}
+
+/// The label that says which of these members of a group gives up what.
+pub fn of_members<'m>(members: impl Iterator<Item = (&'m str, &'m Labels)>) -> Labels {
+    let items = members.flat_map(|(name, own)| GIVES_UP.items(own).map(move |item| format!("{name} {item}")));
+    let mut labels = Labels::new();
+    GIVEN_UP_BY.set(&mut labels, &Vec::from_iter(items));
+    labels
+}
+
+/// The items of a group's [`GIVES_UP`] that count for this member: its own, and those that a command has added.
+pub fn given_up_by<'l>(labels: &'l Labels, member: &'l str) -> impl Iterator<Item = &'l str> {
+    GIVES_UP.items(labels).filter(move |item| {
+        let all = GIVEN_UP_BY.items(labels).filter_map(|line| line.split_once(' '));
+        let mut authors = all.filter(|(_, own)| own == item).peekable();
+        authors.peek().is_none() || authors.any(|(name, _)| name == member)
+    })
 }
 
 fn take_over(keys: &[&str], from: &Labels, to: &mut Labels) {

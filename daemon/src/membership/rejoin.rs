@@ -59,7 +59,7 @@ pub(super) async fn find_manager(
     timeout(SESSION_TIMEOUT, follows(credentials, agent)).await.map(|()| Vec::new()).map_err(|_| {
         let status = agent.status();
         let lacks = match status.connected {
-            true => "no certificate for the role that the managers have given it (see its daemon's log)".to_owned(),
+            true => "not stored its assignment, or got no certificate for its role (see its daemon's log)".to_owned(),
             false => format!("no session ({})", status.unconnected),
         };
         Status::unavailable(format!(

@@ -35,6 +35,7 @@ impl Group {
         let rollback = policy(specs.iter().map(|it| it.rollback)).ok_or_else(|| differs("rollback_config"))?;
         let snapshots =
             only(specs.iter().map(|it| it.snapshots.clone())).ok_or_else(|| differs("x-shoal-snapshots"))?;
+        let of_members = setting::of_members(specs.iter().map(|it| (it.name.as_str(), &it.labels)));
         let Some(main) = specs.pop() else { return Err(differs("network_mode")) };
         if snapshots.before != main.snapshots.before || specs.iter().any(|it| !it.generic.is_empty()) {
             let problem =
@@ -67,6 +68,7 @@ impl Group {
             let after = member.after.iter().map(|key| as_label(key));
             add(&mut whole, spec, &member.sidecar(), after).map_err(|invalid| refusal(&self.at, invalid))?;
         }
+        whole.labels.extend(of_members);
         whole.check().map_err(|invalid| refusal(&self.at, invalid))?;
         Ok(whole)
     }

@@ -6,7 +6,7 @@ use shoal_common::{
     data::Storage,
     path_volume,
     service::{Mount, MountSource, ServiceSpec},
-    setting::GIVES_UP,
+    setting::{GIVES_UP, given_up_by},
     snapshot::replaced_name,
     unnamed::TaskPath,
 };
@@ -61,7 +61,9 @@ pub(super) fn check(
         let target = before.claim_target(claim).unwrap_or_default();
         let loss = match old.map(|it| &it.spec) {
             Some(old) if !claim.counts_for(old) => None,
-            Some(old) if members::is_dropped(claim, old, spec) => Some(loss(left_behind(claim, data, target))),
+            Some(old) if !members::dropping(claim, old, spec).is_empty() => {
+                Some(loss(left_behind(claim, data, target)))
+            }
             Some(old) if is_handed_over(claim) || members::takes_along(claim, data, old, new, after) => None,
             Some(old) if claim.counts_for(spec) => other_subpath(claim, data, old, spec),
             _ if is_mounted(claim, data, spec) => None,
@@ -138,7 +140,13 @@ fn is_given_up(loss: &Loss<'_>, old: Option<&Service>, new: &Service, intent: &I
         let covers = |it: &Mount| at.is_at(&it.target) && !matches!(it.source, MountSource::Anonymous(_));
         new.spec.container_of(at).is_some_and(|container| !container.mounts.iter().any(covers))
     });
-    GIVES_UP.items(labels).any(is_named) || intent.unmounted.iter().any(is_unmounted) || is_disposable
+    // What one member of a group gives up is no reason for another to lose it.
+    let losers = old.map_or_default(|old| match &at {
+        Some(at) => Vec::from_iter(old.spec.member_at(at).filter(|it| new.spec.has_member(it))),
+        None => members::dropping(claim, &old.spec, &new.spec),
+    });
+    let is_said = GIVES_UP.items(labels).any(is_named) && losers.iter().all(|it| given_up_by(labels, it).any(is_named));
+    is_said || intent.unmounted.iter().any(is_unmounted) || is_disposable
 }
 
 fn refusal(service: &Service, losses: &BTreeMap<String, Loss<'_>>, intent: &Intent) -> Invalid {

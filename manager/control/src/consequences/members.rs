@@ -23,14 +23,14 @@ pub(super) fn takes_along(claim: &Claim, data: &Data, old: &ServiceSpec, new: &S
     })
 }
 
-/// Whether a member that stays in a group has written to the claimed data, and no longer mounts it. Another member may.
-pub(super) fn is_dropped(claim: &Claim, old: &ServiceSpec, new: &ServiceSpec) -> bool {
+/// The members that stay in a group, have written to the claimed data, and no longer mount it. Another member may.
+pub(super) fn dropping(claim: &Claim, old: &ServiceSpec, new: &ServiceSpec) -> Vec<String> {
     let mounts = |spec: &ServiceSpec, member: &str, only_written: bool| {
         let mut mounts = spec.container_of(&spec.path_of_member(member, "/")?)?.mounts.iter();
         Some(mounts.any(|it| it.claimed_source() == Some(&claim.source) && !(only_written && it.read_only)))
     };
     let drops = |member: &str| (mounts(old, member, true), mounts(new, member, false)) == (Some(true), Some(false));
-    old.is_group() && old.members().any(|(member, _)| drops(&member))
+    old.members().map(|(member, _)| member).filter(|member| old.is_group() && drops(member)).collect()
 }
 
 /// `wanted` are the services of the file that may have got a member of `old`.

@@ -6,7 +6,7 @@ use shoal_common::{
     inventory::Inventory,
     label,
     service::{Member, Mode, Mount, ServiceSpec, Sidecar, VolumeName},
-    setting::{DISPOSABLE, GIVES_UP},
+    setting::{DISPOSABLE, GIVES_UP, of_members},
     unnamed::TaskPath,
     writable::{MountKind, WritableMount},
 };
@@ -157,4 +157,27 @@ fn a_reader_does_not_hide_that_the_writer_loses_its_volume() {
     has(&change(&mut lab, deploy(&[&new], true)).unwrap_err(), "would no longer get its data");
     new.sidecars.clear();
     has(&change(&mut lab, deploy(&[&new, &alone], true)).unwrap_err(), "would no longer get its data");
+}
+
+#[test]
+fn a_member_gives_up_only_its_own_mount() {
+    let (mut lab, mut spec) = (Lab::new(1), group("backup db"));
+    (spec.container.mounts, spec.sidecars[0].container.mounts) = (vec![mount("rows")], vec![mount("rows")]);
+    up(&mut lab, &[&spec]);
+    let given_up = |spec: &ServiceSpec, member| {
+        let mut spec = spec.clone();
+        GIVES_UP.add(&mut spec.labels, "rows");
+        let of_member = of_members([(member, &spec.labels)].into_iter());
+        spec.labels.extend(of_member);
+        spec
+    };
+    spec.sidecars[0].container.mounts.clear();
+    has(&change(&mut lab, deploy(&[&given_up(&spec, "shop_db")], true)).unwrap_err(), "would no longer get its data");
+    up(&mut lab, &[&given_up(&spec, "shop_backup")]);
+    spec.container.mounts = vec![mount("typo")];
+    has(
+        &change(&mut lab, deploy(&[&given_up(&spec, "shop_backup")], true)).unwrap_err(),
+        "would no longer get its data",
+    );
+    change(&mut lab, deploy(&[&given_up(&spec, "shop_db")], true)).unwrap();
 }
