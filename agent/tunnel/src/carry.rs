@@ -11,8 +11,7 @@ use parking_lot::RwLock;
 use shoal_common::{Mtu, tunnel::PublicKey};
 use shoal_plan::Peer;
 use std::{
-    fs::File,
-    io::{self, Read, Write},
+    io::{self, IoSlice, Read, Write},
     net::{IpAddr, SocketAddr},
     os::fd::AsFd,
     sync::Arc,
@@ -20,8 +19,11 @@ use std::{
 
 use crate::{
     PrivateKey,
+    batch::Batch,
+    offload::{self, Flow},
     peers::{self, Peers},
-    udp::{Batch, Udp},
+    tun::Link,
+    udp::Udp,
     wire::{LinkState, program_id},
 };
 
@@ -39,7 +41,7 @@ pub(crate) struct Tunnel {
     secret: StaticSecret,
     key: x25519::PublicKey,
     limiter: RateLimiter,
-    link: File,
+    link: Link,
     udp: Udp,
     port: u16,
     mtu: usize,
@@ -47,7 +49,7 @@ pub(crate) struct Tunnel {
 }
 
 impl Tunnel {
-    pub(crate) fn new(private: &PrivateKey, link: File, udp: Udp, port: u16, mtu: Mtu) -> Self {
+    pub(crate) fn new(private: &PrivateKey, link: Link, udp: Udp, port: u16, mtu: Mtu) -> Self {
         let secret = StaticSecret::from(private.0);
         let key = x25519::PublicKey::from(&secret);
         let limiter = RateLimiter::new(&key, HANDSHAKES);
@@ -97,14 +99,18 @@ impl Tunnel {
 
     /// Encrypts what the host sends into the link. Returns when the link was deleted.
     pub(crate) fn send(&self) -> io::Error {
-        let mut packet = vec![0; MAX_PACKET_BYTES + PADDING];
-        let mut batch = Batch::new(&self.udp);
+        let (mut read, mut packet) = (vec![0; 2 * MAX_PACKET_BYTES], Vec::new());
+        let mut batch = Batch::new(|bytes: &[u8], segment, to| self.udp.send(bytes, segment, to));
         loop {
-            match (&self.link).read(&mut packet[..MAX_PACKET_BYTES]) {
-                Ok(length) => self.encrypt(&mut packet, length, &mut batch),
+            match (&self.link.file).read(&mut read) {
+                Ok(length) => offload::split(&mut read[..length], &mut packet, |packet| {
+                    if let Some((length, to)) = self.encrypt(packet, batch.next_buffer()) {
+                        batch.add(length, to);
+                    }
+                }),
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     batch.send();
-                    let mut readable = [PollFd::new(self.link.as_fd(), PollFlags::POLLIN)];
+                    let mut readable = [PollFd::new(self.link.file.as_fd(), PollFlags::POLLIN)];
                     // If this fails, the next read says why.
                     let _ = poll(&mut readable, PollTimeout::NONE);
                 }
@@ -114,52 +120,69 @@ impl Tunnel {
         }
     }
 
-    fn encrypt(&self, packet: &mut [u8], length: usize, batch: &mut Batch<'_>) {
-        let to = Tunn::dst_address(&packet[..length]);
-        let Some(peer) = to.and_then(|to| self.read(|peers| peers.with_ip(to))) else { return };
-        let padded = length.next_multiple_of(PADDING).min(self.mtu).max(length);
-        packet[length..padded].fill(0);
+    /// Returns the length of the datagram in `buffer`, and where it goes.
+    fn encrypt(&self, packet: &mut Vec<u8>, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+        let to = Tunn::dst_address(packet)?;
+        let peer = self.read(|peers| peers.with_ip(to))?;
+        packet.resize(packet.len().next_multiple_of(PADDING).min(self.mtu).max(packet.len()), 0);
         let mut state = peer.state();
-        let at = state.at;
-        let written = match state.tunn(&self.secret).encapsulate(&packet[..padded], batch.next_buffer()) {
-            TunnResult::WriteToNetwork(sent) => sent.len(),
+        match state.tunn(&self.secret).encapsulate(packet, buffer) {
+            TunnResult::WriteToNetwork(sent) => Some((sent.len(), state.at)),
             // The packet is queued until a handshake is complete.
-            _ => 0,
-        };
-        drop(state);
-        batch.add(written, at);
+            _ => None,
+        }
     }
 
     /// Decrypts what arrives from the underlay. Returns only if the socket fails.
     pub(crate) fn receive(&self) -> io::Error {
-        let (mut datagrams, mut packet) = (vec![0; MAX_PACKET_BYTES], vec![0; MAX_PACKET_BYTES]);
+        let (mut datagrams, mut buffer) = (vec![0; MAX_PACKET_BYTES], vec![0; MAX_PACKET_BYTES]);
+        let mut batch =
+            Batch::new(|bytes: &[u8], segment, flow: Flow| self.write(&flow.headers(bytes.len(), segment), bytes));
         loop {
-            match self.udp.receive(&mut datagrams) {
-                Ok((length, each, from)) => {
-                    for datagram in datagrams[..length].chunks(each) {
-                        self.decrypt(datagram, from, &mut packet);
+            let (length, each, from) = match self.udp.receive(&mut datagrams) {
+                Ok(received) => received,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return error,
+            };
+            for datagram in datagrams[..length].chunks(each) {
+                let Some(packet) = self.decrypt(datagram, from, &mut buffer) else { continue };
+                match Flow::of(packet).filter(|_| self.link.has_offloads && each < length) {
+                    Some((flow, payload)) => {
+                        batch.next_buffer()[..payload.len()].copy_from_slice(payload);
+                        batch.add(payload.len(), flow);
+                    }
+                    None => {
+                        batch.send();
+                        self.write(&offload::COMPLETE, packet);
                     }
                 }
-                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return error,
             }
+            batch.send();
         }
     }
 
-    fn decrypt(&self, datagram: &[u8], from: SocketAddr, buffer: &mut [u8]) {
+    fn write(&self, headers: &[u8], rest: &[u8]) {
+        // The link may be down, or full.
+        let _ = (&self.link.file).write_vectored(&[IoSlice::new(headers), IoSlice::new(rest)]);
+    }
+
+    /// Returns the packet in a datagram, if it has one that its sender may send.
+    fn decrypt<'b>(&self, datagram: &[u8], from: SocketAddr, buffer: &'b mut [u8]) -> Option<&'b [u8]> {
         let peer = match self.limiter.verify_packet(Some(from.ip()), datagram, buffer) {
-            Ok(packet) => self.sender(&packet),
-            Err(TunnResult::WriteToNetwork(cookie)) => return self.udp.send(cookie, cookie.len(), from),
-            Err(_) => return,
+            Ok(packet) => self.sender(&packet)?,
+            Err(TunnResult::WriteToNetwork(cookie)) => {
+                self.udp.send(cookie, cookie.len(), from);
+                return None;
+            }
+            Err(_) => return None,
         };
-        let Some(peer) = peer else { return };
         let mut state = peer.state();
         // A host at its advertised address listens at our port, also if its own source NAT has sent from another.
         let from = if from.ip() == state.ip { SocketAddr::new(state.ip, self.port) } else { from };
-        let (packet, source): (&[u8], IpAddr) =
+        let (length, source): (usize, IpAddr) =
             match state.tunn(&self.secret).decapsulate(Some(from.ip()), datagram, buffer) {
-                TunnResult::WriteToTunnelV4(packet, source) => (packet, source.into()),
-                TunnResult::WriteToTunnelV6(packet, source) => (packet, source.into()),
+                TunnResult::WriteToTunnelV4(packet, source) => (packet.len(), source.into()),
+                TunnResult::WriteToTunnelV6(packet, source) => (packet.len(), source.into()),
                 TunnResult::WriteToNetwork(answer) => {
                     if answer.first() != Some(&COOKIE_REPLY) {
                         state.at = from;
@@ -171,23 +194,18 @@ impl Tunnel {
                     {
                         self.udp.send(waiting, waiting.len(), from);
                     }
-                    return;
+                    return None;
                 }
                 TunnResult::Done => {
                     if datagram.first() != Some(&COOKIE_REPLY) {
                         state.at = from;
                     }
-                    return;
+                    return None;
                 }
-                TunnResult::Err(_) => return,
+                TunnResult::Err(_) => return None,
             };
         state.at = from;
-        let is_its_own = source == state.ip;
-        drop(state);
-        if is_its_own {
-            // The link may be down, or full.
-            let _ = (&self.link).write(packet);
-        }
+        (source == state.ip).then_some(&buffer[..length])
     }
 
     /// The peer that a message claims to come from.

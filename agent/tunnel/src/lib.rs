@@ -12,8 +12,10 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod batch;
 mod carry;
 mod key;
+mod offload;
 mod peers;
 mod process;
 mod start;

@@ -14,7 +14,18 @@ use std::{
     thread,
 };
 
+use crate::offload;
+
 const DEVICE: &str = "/dev/net/tun";
+/// TUN_F_UDP_TUNNEL_GSO and TUN_F_UDP_TUNNEL_GSO_CSUM.
+const TUNNEL_OFFLOADS: libc::c_uint = 0x80 | 0x100;
+
+pub(crate) struct Link {
+    pub(crate) file: File,
+    /// Whether the kernel has the offloads for VXLAN, as from 6.17 on. Such a kernel also takes many VXLAN packets in one
+    /// write, which kernels before 6.8.5 damage.
+    pub(crate) has_offloads: bool,
+}
 
 /// `struct ifreq`, as TUNSETIFF reads it.
 #[repr(C)]
@@ -34,16 +45,24 @@ pub fn is_available() -> bool {
 ///
 /// The file keeps that namespace alive, not the one that the link is moved to.
 #[allow(unsafe_code)]
-pub(crate) fn create(name: &LinkName) -> io::Result<File> {
+pub(crate) fn create(name: &LinkName) -> io::Result<Link> {
     let file = OpenOptions::new().read(true).write(true).custom_flags(libc::O_NONBLOCK).open(DEVICE)?;
-    let flags = libc::IFF_TUN | libc::IFF_NO_PI | libc::IFF_TUN_EXCL | libc::IFF_NAPI;
+    let flags = libc::IFF_TUN | libc::IFF_NO_PI | libc::IFF_TUN_EXCL | libc::IFF_NAPI | libc::IFF_VNET_HDR;
     let mut request = Request { name: [0; libc::IFNAMSIZ], flags: flags as libc::c_short, rest: [0; 22] };
     request.name[..name.as_str().len()].copy_from_slice(name.as_str().as_bytes());
     // SAFETY: the descriptor is open, and the kernel reads and writes only the 40 bytes of `struct ifreq`.
     Errno::result(unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETIFF, &raw mut request) })?;
+    for (option, value) in [(libc::TUNSETVNETHDRSZ, offload::HEADER_BYTES as libc::c_int), (libc::TUNSETVNETLE, 1)] {
+        // SAFETY: the descriptor is open, and the kernel reads one `int`.
+        Errno::result(unsafe { libc::ioctl(file.as_raw_fd(), option, &raw const value) })?;
+    }
+    let offloads = libc::TUN_F_CSUM | libc::TUN_F_TSO4 | libc::TUN_F_TSO6 | TUNNEL_OFFLOADS;
+    // SAFETY: the descriptor is open, and the argument is no pointer.
+    let has_offloads =
+        unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETOFFLOAD, libc::c_ulong::from(offloads)) } == 0;
     // Without this the link is slower, but it works.
     let _ = join_packets(name);
-    Ok(file)
+    Ok(Link { file, has_offloads })
 }
 
 /// Has a kernel thread handle what is written to the link. While it is busy, packets queue up, and it merges those of

@@ -17,10 +17,6 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The longest payload of one call.
-pub(crate) const MAX_PAYLOAD_BYTES: usize = 65_000;
-/// How many datagrams one call can send (UDP_MAX_SEGMENTS of kernels before 6.9).
-pub(crate) const MAX_SEGMENTS: usize = 64;
 /// The socket's buffer, for what arrives while this process is not scheduled.
 const BUFFER_BYTES: usize = 8 << 20;
 /// How long the port of a link that was just deleted may stay taken.
@@ -105,55 +101,5 @@ impl Udp {
         let from = from.ok_or(io::ErrorKind::InvalidData)?;
         let length = segment.filter(|length| *length > 0).unwrap_or(got.bytes.max(1));
         Ok((got.bytes, length, SocketAddr::new(from.ip().to_canonical(), from.port())))
-    }
-}
-
-/// Datagrams that wait to be sent together: to one address, and of one length, except for the last.
-pub(crate) struct Batch<'a> {
-    udp: &'a Udp,
-    bytes: Vec<u8>,
-    used: usize,
-    segment: usize,
-    count: usize,
-    to: Option<SocketAddr>,
-}
-
-impl<'a> Batch<'a> {
-    pub(crate) fn new(udp: &'a Udp) -> Self {
-        Self { udp, bytes: vec![0; 2 << 16], used: 0, segment: 0, count: 0, to: None }
-    }
-
-    /// Where to write the next datagram, which [`Batch::add`] then takes.
-    pub(crate) fn next_buffer(&mut self) -> &mut [u8] {
-        &mut self.bytes[self.used..]
-    }
-
-    /// Adds the datagram that was written to [`Batch::next_buffer`]. If its address or length does not fit the batch,
-    /// sends the batch first.
-    pub(crate) fn add(&mut self, length: usize, to: SocketAddr) {
-        if length == 0 {
-            return;
-        }
-        let is_after_a_shorter_one = self.used < self.segment * self.count;
-        let fits = self.to == Some(to)
-            && length <= self.segment
-            && !is_after_a_shorter_one
-            && self.count < MAX_SEGMENTS
-            && self.used + length <= MAX_PAYLOAD_BYTES;
-        if !fits {
-            let at = self.used;
-            self.send();
-            self.bytes.copy_within(at..at + length, 0);
-            (self.segment, self.to) = (length, Some(to));
-        }
-        self.used += length;
-        self.count += 1;
-    }
-
-    pub(crate) fn send(&mut self) {
-        if let Some(to) = self.to.take() {
-            self.udp.send(&self.bytes[..self.used], self.segment, to);
-        }
-        (self.used, self.segment, self.count) = (0, 0, 0);
     }
 }

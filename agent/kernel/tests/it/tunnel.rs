@@ -18,10 +18,12 @@ use shoal_common::tunnel::PublicKey;
 use shoal_plan::{Ns, Op, Peer, World, names, plan};
 use std::{
     fs,
+    io::{Read as _, Write as _},
     net::IpAddr,
     os::fd::{AsRawFd, OwnedFd},
     path::Path,
     process::Command,
+    thread,
 };
 
 /// The key of no host.
@@ -62,6 +64,33 @@ async fn containers_meet_through_the_tunnel_and_only_while_both_hosts_know_each_
     assert_eq!(plan(&world_a, &again, &again.namespaces.keys().copied().collect()), []);
     converge(&a, &world(1, STRANGER)).await;
     assert!(!reaches(&a));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_stream_arrives_whole_and_crosses_a_tun_link_in_large_packets() {
+    let [a, b] = Host::pair();
+    meet([&a, &b]).await;
+    let data = Vec::from_iter((0..2_000_000).map(|n| (n % 251) as u8));
+    for server in [IpAddr::from(v4(21)), v6(21).into()] {
+        echo(&b, task(21), (server, PORT));
+        let (stream, mut echoed) = (hold(&a, task(11), (server, PORT)).unwrap().0, vec![0; data.len()]);
+        thread::scope(|scope| {
+            scope.spawn(|| (&stream).write_all(&data).unwrap());
+            (&stream).read_exact(&mut echoed).unwrap();
+        });
+        assert!(echoed == data);
+    }
+    for (host, end) in [(&a, 11), (&b, 21)] {
+        let counters = host.run(task(end), "nstat -asz TcpInCsumErrors");
+        assert_eq!(counters.split_whitespace().nth(2), Some("0"), "{counters}");
+    }
+    let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap();
+    let has_offloads = release.split(['.', '-']).map_while(|it| it.parse::<u32>().ok()).ge([6, 17]);
+    if has_offloads && !processes(&a).is_empty() {
+        let links = a.run(Ns::Tunnel, "grep wg0 /proc/net/dev");
+        let numbers = Vec::from_iter(links.split([' ', ':']).flat_map(str::parse::<u32>));
+        assert!([0, 8].iter().all(|at| numbers[*at] / numbers[at + 1] > MTU[0]), "{links}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
