@@ -43,20 +43,24 @@ pub(super) async fn converge(
     Accepted::announce(client, reply).await?.converge(client, stack, wait).await
 }
 
+/// The services of a deploy. Each comes after those that it depends on.
+pub(super) fn names(reply: &pb::StackReply) -> Vec<String> {
+    in_order(services_with(reply, &[Outcome::Created, Outcome::Changed, Outcome::Kept]), &reply.dependencies)
+}
+
+fn services_with(reply: &pb::StackReply, outcomes: &[Outcome]) -> BTreeSet<String> {
+    let has_it =
+        |it: &&pb::StackChange| it.kind == "service" && Outcome::of(it).is_some_and(|did| outcomes.contains(&did));
+    reply.changes.iter().filter(has_it).map(|change| change.name.clone()).collect()
+}
+
 impl Accepted {
     pub(super) async fn announce(client: &Client, reply: pb::StackReply) -> Result<Self, Failure> {
-        let pb::StackReply { changes, warnings, dependencies } = reply;
-        out::warnings(&warnings);
-        said(&changes)?;
-        let services = |outcomes: &[Outcome]| -> BTreeSet<String> {
-            let those = changes.iter().filter(|change| {
-                change.kind == "service" && Outcome::of(change).is_some_and(|did| outcomes.contains(&did))
-            });
-            those.map(|change| change.name.clone()).collect()
-        };
-        let (changed, kept) = (services(&[Outcome::Created, Outcome::Changed]), services(&[Outcome::Kept]));
-        let pruned = services(&[Outcome::Removed, Outcome::Leaving]);
-        let names = in_order(&changed | &kept, &dependencies);
+        out::warnings(&reply.warnings);
+        said(&reply.changes)?;
+        let changed = services_with(&reply, &[Outcome::Created, Outcome::Changed]);
+        let pruned = services_with(&reply, &[Outcome::Removed, Outcome::Leaving]);
+        let (names, dependencies) = (names(&reply), reply.dependencies);
         let found = services::named(client, &names).await?;
         for (name, service) in names.iter().zip(&found) {
             if service.has_completed_before && changed.contains(name) {

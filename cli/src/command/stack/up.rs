@@ -39,7 +39,7 @@ use std::{iter, process::ExitCode, time::Duration};
 use tonic::Code;
 
 use super::{
-    converge::Accepted,
+    converge::{self, Accepted},
     copies,
     deploy::{self, diff, of_dry_run},
     groups::folded,
@@ -90,9 +90,10 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     let mut reply = deploy::send(&client, request).await?;
     let release = answered.release_after(&reply);
     selection.amend(&mut reply.changes);
-    let mut accepted = Accepted::announce(&client, reply).await?;
+    let names = Vec::from_iter(converge::names(&reply).into_iter().filter(|it| selection.deployed.contains(it)));
+    let (accepted, ports) = tokio::join!(Accepted::announce(&client, reply), Ports::try_again(&client, names));
+    let mut accepted = accepted?;
     accepted.services.retain(|(name, _)| selection.deployed.contains(name));
-    let ports = Ports::try_again(&client, accepted.names()).await;
     ended::start_again(&client, &mut accepted, &present).await?;
     accepted.allow_for_dependencies(&present);
     let goes_back = |name: &str, why: &Unconverged| {
@@ -169,8 +170,7 @@ async fn ship(
     copies: Vec<trial::Copy>,
     a: &Up,
 ) -> Result<(), Failure> {
-    let built = Build::run_all(builds, client, a).await?;
-    send_mounts(client, packed, a.wait.quiet).await?;
+    let built = Build::run_all(builds, client, a, send_mounts(client, packed, a.wait.quiet)).await?;
     request.copies = trial::run(client, copies).await?;
     // Images travel one after the other, because they may share layers.
     for (name, image) in builds.iter().zip(&built).flat_map(|(it, image)| it.names.iter().zip(iter::repeat(image))) {

@@ -95,9 +95,14 @@ impl Build {
 
     /// Runs the builds one after the other, because one may be the base of the next without saying so. Then it asks the
     /// managers about all of them at once, and exports what they lack.
-    pub(super) async fn run_all(all: &[Self], client: &Client, a: &Up) -> Result<Vec<Image>, Failure> {
+    pub(super) async fn run_all(
+        all: &[Self],
+        client: &Client,
+        a: &Up,
+        then: impl Future<Output = Result<(), Failure>>,
+    ) -> Result<Vec<Image>, Failure> {
         if all.is_empty() {
-            return Ok(Vec::new());
+            return then.await.map(|()| Vec::new());
         }
         let (builder, mut results, mut images) = (Builder::find(a.wait.quiet).await?, Vec::new(), Vec::new());
         for build in all {
@@ -111,7 +116,8 @@ impl Build {
             results.push((build, built));
         }
         let asked = results.iter().map(|(build, built)| build.held(client, &builder, built));
-        let held: Vec<Vec<Held>> = stream::iter(Vec::from_iter(asked)).buffered(CALLS_AT_ONCE).try_collect().await?;
+        let held = stream::iter(Vec::from_iter(asked)).buffered(CALLS_AT_ONCE).try_collect::<Vec<Vec<Held>>>();
+        let (held, ()) = tokio::try_join!(held, then)?;
         for ((build, built), held) in results.iter().zip(held) {
             let digests = build.names.iter().zip(&held).map(|(name, it)| Some((name.clone(), it.digest.clone()?)));
             images.push(match digests.collect() {

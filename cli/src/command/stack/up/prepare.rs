@@ -100,13 +100,14 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
             return Err(if draft.wrong.is_empty() { unreached } else { failed(draft.wrong) });
         }
     };
-    let (hosts, present, claims, uploaded, last, cluster) = tokio::join!(
+    let (hosts, present, claims, uploaded, last, cluster, listed) = tokio::join!(
         Hosts::list(&client),
         services::list(&client, &[]),
         shoal_client::volumes::claims(&client, ""),
         uploads::list(&client, ""),
         projects::stack(&client, &name),
-        async { client.control().get_cluster(pb::GetClusterRequest {}).await }
+        async { client.control().get_cluster(pb::GetClusterRequest {}).await },
+        async { client.control().list_networks(pb::ListNetworksRequest::default()).await }
     );
     let last = match last {
         // A caller who may not see the stack is refused by the deploy.
@@ -196,7 +197,7 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     if purpose != Purpose::OneOff {
         groups::check(&client, &stack, &request, &services).await?;
     }
-    let listed = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
+    let listed = listed?.into_inner().networks;
     let networks = Vec::from_iter(listed.iter().filter_map(|it| it.spec.clone()));
     if !has_rules {
         hosts.encrypt_at_level_8(&networks, &mut request);
