@@ -2,7 +2,7 @@
 
 use shoal_common::{
     NodeId,
-    data::{SlotName, VolumeInstanceId},
+    data::VolumeInstanceId,
     finding::Code,
     node::Liveness,
     service::{Mount, MountSource, ServiceSpec, UpdateOrder},
@@ -28,14 +28,16 @@ fn reported<'a>(
 
 /// The rows of `stack data`. Claims stand in for the mounts of a slot whose tasks are forgotten, or no longer mount them.
 pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
-    let snapshot_ms = |slot: &SlotName, source: Option<&str>| {
-        let unsaved = state.unsaved_volumes(slot);
-        let has_it = state
-            .snapshot_data(slot)
-            .any(|(volume, _, claim)| Some(claim.source.as_str()) == source && !unsaved.contains(volume));
-        let newest = state.snapshots.slots.get(slot).filter(|_| has_it).and_then(|it| it.newest.as_ref());
-        newest.map_or(0, |(snapshot, _)| snapshot.time.0)
-    };
+    // The sources that snapshots include, each with the time of the newest one that has it.
+    let mut saved = BTreeMap::new();
+    for slot in BTreeSet::from_iter(state.claims_of_service(&service.spec.name).map(|claim| &claim.of)) {
+        let unsaved = BTreeSet::from_iter(state.unsaved_volumes(slot));
+        let newest = state.snapshots.slots.get(slot).and_then(|it| it.newest.as_ref());
+        for (volume, _, claim) in state.snapshot_data(slot) {
+            let time = newest.filter(|_| !unsaved.contains(volume)).map_or(0, |(snapshot, _)| snapshot.time.0);
+            saved.insert((slot.slot, claim.source.as_str()), time);
+        }
+    }
     let mut rows = BTreeMap::new();
     for (task, mount, fate) in reported(state, service) {
         let row = pb::TaskMount {
@@ -45,7 +47,7 @@ pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
             kind: mount.behind.as_str().to_owned(),
             source: mount.volume.as_ref().map(ToString::to_string).or(mount.source.clone()).unwrap_or_default(),
             fate: fate.to_string(),
-            snapshot_ms: snapshot_ms(&task.slot_name(), task.source_of(mount).as_deref()),
+            snapshot_ms: task.source_of(mount).and_then(|it| saved.get(&(task.slot, &*it)).copied()).unwrap_or(0),
         };
         rows.insert((task.slot, mount.at.clone()), row);
     }
@@ -58,7 +60,7 @@ pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
         if rows.values().any(is_shown) || only_reads {
             continue;
         }
-        let has_snapshots = state.snapshot_data(&claim.of).any(|(.., other)| other.id == claim.id);
+        let snapshot_ms = saved.get(&(claim.of.slot, claim.source.as_str())).copied();
         let behind = if claim.is_unnamed() { MountKind::Unnamed } else { MountKind::Volume };
         let sidecar = service.spec.sidecars.iter().find(|it| it.container.mounts.iter().any(is_written));
         let sidecar =
@@ -70,8 +72,8 @@ pub fn rows(state: &State, service: &Service) -> Vec<pb::TaskMount> {
             host: data.host.clone(),
             kind: data.storage.volume().map_or(MountKind::Directory, |_| behind).as_str().to_owned(),
             source: data.storage.to_string(),
-            fate: if has_snapshots { Fate::InSnapshots } else { Fate::Kept }.to_string(),
-            snapshot_ms: snapshot_ms(&claim.of, Some(&claim.source)),
+            fate: if snapshot_ms.is_some() { Fate::InSnapshots } else { Fate::Kept }.to_string(),
+            snapshot_ms: snapshot_ms.unwrap_or(0),
         });
     }
     rows.into_values().collect()
