@@ -6,7 +6,7 @@ mod fuzz;
 #[cfg(test)]
 mod tests;
 
-use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair};
+use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose};
 use rustls::{
     RootCertStore,
     client::verify_server_name,
@@ -157,7 +157,7 @@ pub(crate) fn self_signed(host: &HostName) -> Result<Certificate, String> {
 }
 
 fn sign(host: &HostName) -> Result<String, rcgen::Error> {
-    let (key, mut params) = (KeyPair::generate()?, CertificateParams::new([host.to_string()])?);
+    let (key, mut params) = (crate::ca::new_key()?, CertificateParams::new([host.to_string()])?);
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, "Shoal self-signed");
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];

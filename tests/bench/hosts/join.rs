@@ -25,7 +25,7 @@ const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_
 
 /// Joins through one manager after another, and starts a session.
 pub(super) async fn join(number: usize, common: Arc<Common>) -> anyhow::Result<Arc<Host>> {
-    let key = KeyPair::generate()?;
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
     let address = Ipv4Addr::from_bits(FIRST_ADDRESS.to_bits() + u32::try_from(number)?);
     let mut backoff = Backoff::new(RETRY.0, RETRY.1);
     let mut failure = None;

@@ -1,4 +1,4 @@
-use rcgen::{BasicConstraints, CertifiedIssuer, IsCa, date_time_ymd};
+use rcgen::{BasicConstraints, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 
 use super::*;
 
