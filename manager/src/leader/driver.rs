@@ -1,14 +1,18 @@
 //! Runs a duty that needs only the state and the time: it reads, decides, proposes, and sleeps.
 
+use futures::future::join_all;
 use shoal_common::Timestamp;
 use shoal_control::Decision;
 use shoal_rt::{Paced, clock};
-use shoal_state::State;
+use shoal_state::{Command, RouteChange, State};
 use std::time::Duration;
 use tokio::time::sleep;
 
 use super::{propose, retry};
 use crate::Manager;
+
+/// How many independent proposals are on their way at a time.
+const AT_ONCE: usize = 64;
 
 /// Decides again when the state has changed, but at most once per `pace` for that; when the decision's time has come; and after a
 /// proposal has failed.
@@ -20,8 +24,9 @@ pub(super) async fn drive(manager: Manager, pace: Duration, mut decide: impl FnM
             decide(&state, clock::now())
         };
         let mut has_failed = false;
-        for command in commands {
-            if propose(&manager, command).await {
+        for together in commands.chunk_by(are_independent).flat_map(|run| run.chunks(AT_ONCE)) {
+            let proposed = together.iter().map(|command| propose(&manager, command.clone()));
+            if !join_all(Vec::from_iter(proposed)).await.contains(&false) {
                 backoff.reset();
             } else {
                 has_failed = true;
@@ -35,4 +40,11 @@ pub(super) async fn drive(manager: Manager, pace: Duration, mut decide: impl FnM
             }
         }
     }
+}
+
+/// A decision stores at most one certificate for a name, so their order does not matter.
+fn are_independent(a: &Command, b: &Command) -> bool {
+    [a, b]
+        .iter()
+        .all(|it| matches!(it, Command::ChangeRoutes { change } if matches!(**change, RouteChange::Store { .. })))
 }
