@@ -29,7 +29,7 @@ impl Filter {
         let profile = seccomp::profile(capabilities);
         // The version is part of the cache key, because another version of libseccomp may know more system calls.
         let version = ScmpVersion::current().map_err(io::Error::other)?;
-        let key = HEXLOWER.encode(&Sha256::digest(format!("{version} {profile:?}")));
+        let key = HEXLOWER.encode(&Sha256::digest(format!("{version} tree {profile:?}")));
         let path = dir.join(key);
         if let Some(kept) = fs::read(&path).ok().and_then(|bytes| Self::parse(&bytes)) {
             return Ok(kept);
@@ -72,6 +72,8 @@ fn compile(profile: &Profile) -> io::Result<Vec<u8>> {
 
 fn export(profile: &Profile, to: &fs::File) -> Result<(), SeccompError> {
     let mut filter = ScmpFilterContext::new(profile.otherwise)?;
+    // A binary tree. Each time the kernel loads a filter, it runs it for all calls, to cache which are always allowed.
+    filter.set_ctl_optimize(2)?;
     for architecture in profile.architectures {
         filter.add_arch(*architecture)?;
     }
