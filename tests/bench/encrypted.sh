@@ -3,7 +3,7 @@
 # If the kernel has no WireGuard, that link is wireguard-go's. `tests/scripts/bench.sh encrypted` runs this.
 set -eu
 export PATH=/files:$PATH
-rounds=13
+rounds=9
 on() { host=$1; shift; shoal lab exec "$host" -- "$@"; }
 
 for module in bridge veth vxlan br_netfilter wireguard; do modprobe $module 2>/dev/null || true; done

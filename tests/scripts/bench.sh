@@ -6,6 +6,7 @@
 #   tests/scripts/bench.sh ROW[=SIZE,…]… [--peer etcd|swarm]  rows of tests/bench: how the managers scale, with simulated hosts
 #   tests/scripts/bench.sh ROW… --against PROGRAM [--rounds N]  these rows of two builds in turns: their ratios, with the spread
 #   tests/scripts/bench.sh encrypted [--vm]                   both transports beside WireGuard; --vm: under Debian's kernel
+#   tests/scripts/bench.sh host                               100 containers on one host, beside Docker Swarm and Nomad
 #   tests/scripts/bench.sh pull                               pull and unpack of an image beside containerd, and the peak memory
 #   tests/scripts/bench.sh proxy                              the proxy of routes beside nginx, HAProxy, Caddy and Traefik
 #   tests/scripts/bench.sh snapshots                          how long a snapshot freezes PostgreSQL with 0.5 GB under pgbench
@@ -65,6 +66,11 @@ if [ "${1:-}" = encrypted ]; then
     have wg || install_packages wireguard-tools
     newer wireguard-go
     PATH=$PWD/$built:$PATH exec sh tests/bench/encrypted.sh
+fi
+if [ "${1:-}" = host ]; then
+    newer docker.io docker-cli containerd
+    for program in runc iptables; do have $program || install_packages $program; done
+    exec tests/bench/nomad.sh "$built/shoal"
 fi
 [ "${1:-}" != snapshots ] || exec tests/scripts/snapshots.sh pause 10 "$built/shoal"
 if [ "${1:-}" = pull ]; then
