@@ -80,7 +80,13 @@ table() {
     row "encrypted / floor" 'int(1000 * $2 / $4) / 1000'
 }
 
-table "the processors are the limit"
+# An overlay filters bridged packets only if it has a VIP. The floor does the same, because that changes the size of TCP's bursts.
+filter() { for end in m1 w1; do on $end sysctl -qw "net.bridge.bridge-nf-call-iptables=$1"; done; }
+filter 0
+table "without a VIP"
+on m1 shoal service create --detach --name vip --mode global --network blue idle /bin/busybox sleep 86400 >/dev/null
+filter 1
+table "with a VIP"
 limit=$(row WireGuard '$3' | awk '{ print int($3 / 3) }')
 if on m1 tc qdisc add dev eth0 root tbf rate "${limit}mbit" burst 32kb latency 50ms; then
     table "a link of $limit Mbit/s"

@@ -52,7 +52,7 @@ pub(super) fn run(sizes: &[Size]) -> anyhow::Result<()> {
             let under = |policy: &str| {
                 shoal(&format!("network update --policy {policy} blue"))?;
                 applies(&lab, &overlay, policy == "enforce")?;
-                anyhow::Ok((rate(&lab, &overlay, 1)?, connects(&lab, &overlay)?))
+                anyhow::Ok((rate(&lab, &overlay, 1)?, connects(&lab, &overlay, IPERF)?))
             };
             let (enforced, open) = (under("enforce")?, under("open")?);
             let (mesh, floor) = (rate(&lab, &mesh, 1)?, rate(&lab, &floor, 1)?);

@@ -20,6 +20,8 @@ use crate::{
 };
 
 pub(super) const IPERF: usize = 5201;
+/// With one port for all paths, NAT has to search for source ports that the ended connections of another path do not hold.
+const FREE_PORT: usize = 0;
 const ROUNDS: usize = 15;
 const SECONDS: &str = "1";
 const COUNT_FOR: Duration = Duration::from_millis(300);
@@ -56,7 +58,7 @@ pub(super) fn run(sizes: &[Size], peer: Option<Peer>) -> anyhow::Result<()> {
             })?;
         }
         compare(&format!("{transport}: round trips per second"), paths, |ends| round_trips(&lab, ends))?;
-        compare(&format!("{transport}: new connections per second"), paths, |ends| connects(&lab, ends))?;
+        compare(&format!("{transport}: new connections per second"), paths, |ends| connects(&lab, ends, FREE_PORT))?;
     }
     lab.down()
 }
@@ -95,8 +97,8 @@ fn compare(
 }
 
 /// Connections per second, one after the other. The server closes each at once.
-pub(super) fn connects(lab: &Lab, ends: &[End]) -> anyhow::Result<f64> {
-    let (listener, address) = listen(lab, &ends[1])?;
+pub(super) fn connects(lab: &Lab, ends: &[End], port: usize) -> anyhow::Result<f64> {
+    let (listener, address) = listen(lab, &ends[1], port)?;
     ends[0].within(lab, || {
         per_second(|| {
             let mut connection = TcpStream::connect(&address)?;
@@ -108,7 +110,7 @@ pub(super) fn connects(lab: &Lab, ends: &[End]) -> anyhow::Result<f64> {
 
 /// How often per second one byte goes there and back.
 fn round_trips(lab: &Lab, ends: &[End]) -> anyhow::Result<f64> {
-    let (listener, address) = listen(lab, &ends[1])?;
+    let (listener, address) = listen(lab, &ends[1], FREE_PORT)?;
     ends[0].within(lab, || {
         let (client, (server, _)) = (TcpStream::connect(&address)?, listener.accept()?);
         let pass =
@@ -118,9 +120,11 @@ fn round_trips(lab: &Lab, ends: &[End]) -> anyhow::Result<f64> {
 }
 
 /// Also returns the address for clients, which may be a virtual one.
-fn listen(lab: &Lab, server: &End) -> anyhow::Result<(TcpListener, String)> {
-    let bind = || server.within(lab, || TcpListener::bind(format!("0.0.0.0:{IPERF}")));
-    Ok((eventually("iperf3 has ended", LISTEN_TIMEOUT, bind)?, format!("{}:{IPERF}", server.address)))
+fn listen(lab: &Lab, server: &End, port: usize) -> anyhow::Result<(TcpListener, String)> {
+    let bind = || server.within(lab, || TcpListener::bind(format!("0.0.0.0:{port}")));
+    let listener = eventually("iperf3 has ended", LISTEN_TIMEOUT, bind)?;
+    let address = format!("{}:{}", server.address, listener.local_addr()?.port());
+    Ok((listener, address))
 }
 
 /// One thread is both ends of a `step`, so no figure depends on how fast another one wakes.
