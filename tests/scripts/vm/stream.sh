@@ -20,9 +20,9 @@ for end in m1:11 w1:12; do
     # Some kernels have no netem. The slow class lets other packets overtake.
     on "$at" sh -ec 'tc qdisc add dev eth0 root handle 1: htb
         tc class add dev eth0 parent 1: classid 1:2 htb rate 100mbit quantum 1500
-        nft "table ip weather { chain out { type filter hook postrouting priority 0
+        nft "table ip weather { chain out { type filter hook postrouting priority 0;
             udp dport 4789 numgen random mod 500 0 drop
-            udp dport 4789 numgen random mod 50 0 meta priority set 1:2; }; }"'
+            udp dport 4789 numgen random mod 50 0 meta priority set 1:2 ; }; }"'
 done >/dev/null
 
 # Its length is a prime, so that packets do not repeat with it.
