@@ -17,6 +17,8 @@ const IPV4_BYTES: usize = 20;
 const IPV6_BYTES: usize = 40;
 const UDP_BYTES: usize = 8;
 const VXLAN_BYTES: usize = 8;
+const TCP: u8 = 6;
+const TCP_CHECKSUM: usize = 16;
 const UDP: u8 = 17;
 const UDP_CHECKSUM: usize = 6;
 const FIN_AND_PUSH: u8 = 0x09;
@@ -36,8 +38,16 @@ pub(crate) fn split(read: &mut [u8], made: &mut Vec<u8>, mut each: impl FnMut(&m
         made.extend_from_slice(packet);
         return each(made);
     }
-    // The link takes only TCP in large packets.
-    let whole = packet.len();
+    // The link takes only TCP in large packets. One that a network card has joined may have no partial checksum.
+    let (whole, start) = (packet.len(), if needs(NEEDS_CHECKSUM) { start } else { inner + ip_bytes(&packet[inner..]) });
+    if !needs(NEEDS_CHECKSUM) {
+        let protocol = packet[inner + if is_v6(&packet[inner..]) { 6 } else { 9 }];
+        if protocol != TCP {
+            return;
+        }
+        let sum = pseudo_header(&packet[inner..], TCP, whole - start);
+        put(packet, start + TCP_CHECKSUM, sum);
+    }
     let (headers, data) = packet.split_at(start + usize::from(packet[start + 12] >> 4) * 4);
     let sequence = u32::from_be_bytes([0, 1, 2, 3].map(|n| headers[start + 4 + n]));
     for (n, part) in data.chunks(size).enumerate() {
@@ -49,7 +59,7 @@ pub(crate) fn split(read: &mut [u8], made: &mut Vec<u8>, mut each: impl FnMut(&m
         if (n + 1) * size < data.len() {
             made[start + 13] &= !FIN_AND_PUSH;
         }
-        complete(&mut made[start..], offset, Some(whole - start));
+        complete(&mut made[start..], TCP_CHECKSUM, Some(whole - start));
         fit_ip(made, length, n);
         if udp > 0 {
             fit_ip(&mut made[inner..], length - inner, n);
@@ -77,14 +87,28 @@ fn complete(transport: &mut [u8], field: usize, former: Option<usize>) {
 
 /// Makes an IP header that of a packet with this length, which is so many packets later.
 fn fit_ip(header: &mut [u8], length: usize, later: usize) {
-    if header[0] >> 4 == 6 {
+    if is_v6(header) {
         return put(header, 4, length - IPV6_BYTES);
     }
     put(header, 2, length);
     put(header, 4, get(header, 4) + later);
     put(header, 10, 0);
-    let sum = checksum(&header[..usize::from(header[0] & 0xf) * 4]);
+    let sum = checksum(&header[..ip_bytes(header)]);
     header[10..12].copy_from_slice(&sum);
+}
+
+fn is_v6(header: &[u8]) -> bool {
+    header[0] >> 4 == 6
+}
+
+fn ip_bytes(header: &[u8]) -> usize {
+    if is_v6(header) { IPV6_BYTES } else { usize::from(header[0] & 0xf) * 4 }
+}
+
+/// The partial checksum of so many bytes of TCP or UDP behind this IP header.
+fn pseudo_header(header: &[u8], protocol: u8, length: usize) -> usize {
+    let addresses = if is_v6(header) { &header[8..IPV6_BYTES] } else { &header[12..IPV4_BYTES] };
+    !get(&checksum(&[addresses, &[0, protocol], &(length as u16).to_be_bytes()].concat()), 0)
 }
 
 fn get(bytes: &[u8], at: usize) -> usize {
@@ -131,9 +155,8 @@ impl Flow {
         }
         fit_ip(headers, udp + length, 0);
         put(headers, udp + 4, length);
-        let addresses = &headers[if udp == IPV4_BYTES { 12 } else { 8 }..udp];
-        let pseudo = checksum(&[addresses, &[0, UDP], &(length as u16).to_be_bytes()].concat());
-        put(headers, udp + UDP_CHECKSUM, !get(&pseudo, 0));
+        let sum = pseudo_header(headers, UDP, length);
+        put(headers, udp + UDP_CHECKSUM, sum);
         all
     }
 }

@@ -13,6 +13,7 @@ use std::{
             net::{UnixListener, UnixStream},
         },
     },
+    panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
@@ -86,7 +87,8 @@ impl Process {
         for carry in [Tunnel::send, Tunnel::receive] {
             let (tunnel, held) = (self.tunnel.clone(), held.clone());
             thread::spawn(move || {
-                carry(&tunnel);
+                // The process ends after a panic too, so that the daemon replaces it.
+                let _ = panic::catch_unwind(AssertUnwindSafe(|| carry(&tunnel)));
                 let _ = held.shutdown(Shutdown::Both);
             });
         }

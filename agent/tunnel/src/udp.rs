@@ -19,6 +19,8 @@ use std::{
 
 /// The socket's buffer, for what arrives while this process is not scheduled.
 const BUFFER_BYTES: usize = 8 << 20;
+/// What may wait for the underlay. Further datagrams are lost, because a wait would let the link's queue grow to 32 MiB.
+const SEND_BUFFER_BYTES: usize = 512 << 10;
 /// How long the port of a link that was just deleted may stay taken.
 const PORT_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY: Duration = Duration::from_millis(20);
@@ -47,6 +49,9 @@ impl Udp {
         if setsockopt(&socket, sockopt::RcvBufForce, &BUFFER_BYTES).is_err() {
             setsockopt(&socket, sockopt::RcvBuf, &BUFFER_BYTES)?;
         }
+        if setsockopt(&socket, sockopt::SndBufForce, &SEND_BUFFER_BYTES).is_err() {
+            setsockopt(&socket, sockopt::SndBuf, &SEND_BUFFER_BYTES)?;
+        }
         // Without UDP_GRO, each call returns one datagram.
         let _ = setsockopt(&socket, sockopt::UdpGroSegment, &true);
         let begun = Instant::now();
@@ -69,8 +74,9 @@ impl Udp {
         };
         let to = SockaddrStorage::from(to);
         let one = |bytes: &[u8], control: &[ControlMessage<'_>]| loop {
-            match sendmsg(self.socket.as_raw_fd(), &[IoSlice::new(bytes)], control, MsgFlags::empty(), Some(&to)) {
+            match sendmsg(self.socket.as_raw_fd(), &[IoSlice::new(bytes)], control, MsgFlags::MSG_DONTWAIT, Some(&to)) {
                 Err(Errno::EINTR) => {}
+                Err(Errno::EAGAIN) => return true,
                 sent => return sent.is_ok(),
             }
         };

@@ -1,6 +1,5 @@
 use super::*;
 
-const TCP: u8 = 6;
 const VXLAN: [u8; 8] = [8, 0, 0, 0, 0, 0x10, 0, 0];
 const ETHERNET: [u8; 14] = [2; 14];
 
@@ -49,7 +48,7 @@ fn read(flags: u8, fields: [usize; 5], packet: &[u8]) -> Vec<Vec<u8>> {
     all
 }
 
-fn ip_bytes(is_v6: bool) -> usize {
+fn header_bytes(is_v6: bool) -> usize {
     if is_v6 { 40 } else { 20 }
 }
 
@@ -62,10 +61,19 @@ fn a_large_packet_becomes_those_that_tcp_would_have_sent() {
                 let flags = if usize::from(n + 1) * 1_000 < length { 0x10 } else { 0x19 };
                 tcp(families, n, u32::from(n) * 1_000, flags, part, false)
             });
-            let udp = ip_bytes(families[0]);
-            let fields = [1_000, udp + 30 + ip_bytes(families[1]), 16, udp, udp + 30];
-            let made = read(NEEDS_CHECKSUM | TUNNEL_NEEDS_CHECKSUM, fields, &tcp(families, 0, 0, 0x19, &data, true));
-            assert!(made == Vec::from_iter(wanted), "{length} bytes in {families:?}");
+            let udp = header_bytes(families[0]);
+            let fields = [1_000, udp + 30 + header_bytes(families[1]), 16, udp, udp + 30];
+            let (mut large, wanted) = (tcp(families, 0, 0, 0x19, &data, true), Vec::from_iter(wanted));
+            assert!(
+                read(NEEDS_CHECKSUM | TUNNEL_NEEDS_CHECKSUM, fields, &large) == wanted,
+                "{length} bytes in {families:?}"
+            );
+            // A network card has joined it, and left any checksum.
+            put(&mut large, fields[1] + 16, 0xdead);
+            assert!(
+                read(TUNNEL_NEEDS_CHECKSUM, [1_000, 0, 0, udp, udp + 30], &large) == wanted,
+                "{length} joined bytes in {families:?}"
+            );
         }
     }
 }
@@ -81,7 +89,7 @@ fn a_small_packet_gets_only_a_missing_checksum() {
 fn packets_are_written_together_only_with_one_sender_and_one_vni() {
     for is_v6 in [false, true] {
         let flow = |packet: &[u8]| Flow::of(packet).map(|(flow, _)| flow);
-        let (first, at) = (udp(is_v6, 1, &[&VXLAN[..], b"one"].concat(), false), ip_bytes(is_v6));
+        let (first, at) = (udp(is_v6, 1, &[&VXLAN[..], b"one"].concat(), false), header_bytes(is_v6));
         assert_eq!(flow(&first).unwrap(), flow(&udp(is_v6, 2, &[&VXLAN[..], b"another"].concat(), false)).unwrap());
         // Congestion, both addresses, both ports, the length of UDP, and the header of VXLAN.
         let addresses = if is_v6 { 8 } else { 12 }..at;
