@@ -19,6 +19,7 @@ use crate::files::{ANSWER_TIMEOUT, ManagerClient};
 
 const FILE: &str = "certificates";
 const PAUSE_FACTOR: u32 = 8;
+const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) type KeyPairs = Arc<BTreeMap<HostName, KeyPair>>;
 
@@ -55,7 +56,7 @@ impl Certificates {
         // This and the proxy read all certificates each time. So while thousands are made, the pause lets them come in batches.
         let began = Instant::now();
         self.hold(up_to, Arc::new(all));
-        sleep(began.elapsed() * PAUSE_FACTOR).await;
+        sleep(PAUSE_MAX.min(began.elapsed() * PAUSE_FACTOR)).await;
         Some(())
     }
 

@@ -20,6 +20,7 @@ use crate::{
 /// How long `up` waits for certificates.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(60);
 const CERTIFICATE_POLL: Duration = Duration::from_millis(250);
+const CERTIFICATE_POLL_MAX: Duration = Duration::from_secs(5);
 
 pub(super) async fn run(client: &Client, verb: &Route) -> Result<(), Failure> {
     match verb {
@@ -93,7 +94,7 @@ pub(super) async fn of_services(
             out::note(format!("waiting for the certificate of {}", awaited.route));
         }
         // A long list must not keep the manager from making the certificates.
-        sleep(CERTIFICATE_POLL.max(asked.elapsed() * 4)).await;
+        sleep((asked.elapsed() * 4).clamp(CERTIFICATE_POLL, CERTIFICATE_POLL_MAX)).await;
     }
     Ok(Vec::new())
 }
