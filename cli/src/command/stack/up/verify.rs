@@ -164,11 +164,12 @@ impl Answered {
             return Ok(None);
         };
         let requests = CANARY_REQUESTS * 100 / weight;
-        let end = Instant::now() + ERRORS_MAX;
+        // One turn for all its requests, so that no wait for other routes uses up their time.
+        let (_turn, end) = (QUESTIONS.acquire().await, Instant::now() + ERRORS_MAX);
         loop {
             let mut fault = None;
             for _ in 0..requests {
-                if let Some(reply) = trace(client, &url).await?.filter(|reply| has_failed_at(reply, service))
+                if let Some(reply) = trace_now(client, &url).await?.filter(|reply| has_failed_at(reply, service))
                     && let Answer::Error(why) | Answer::None(why) = self.judge(&route, &url, answer(reply))
                 {
                     fault = Some(why);
@@ -222,10 +223,15 @@ fn urls(spec: &pb::ServiceSpec) -> impl Iterator<Item = String> {
     routes(spec).filter_map(|route| route.check_url())
 }
 
-/// `None` if the managers refuse the question, as they do if there is no such route. Fails if no manager has answered it.
 async fn trace(client: &Client, url: &str) -> Result<Option<pb::TraceReply>, Status> {
+    let _turn = QUESTIONS.acquire().await;
+    trace_now(client, url).await
+}
+
+/// `None` if the managers refuse the question, as they do if there is no such route. Fails if no manager has answered it.
+async fn trace_now(client: &Client, url: &str) -> Result<Option<pb::TraceReply>, Status> {
     use tonic::Code::{FailedPrecondition, InvalidArgument, NotFound, PermissionDenied};
-    let (_turn, end) = (QUESTIONS.acquire().await, Instant::now() + ERRORS_MAX);
+    let end = Instant::now() + ERRORS_MAX;
     loop {
         let asked = pb::TraceRequest { from: url.to_owned(), is_brief: true, ..Default::default() };
         match client.diagnosis().trace(asked).await {
@@ -282,8 +288,10 @@ pub(super) async fn faults(
                     Some(_) => Ok(None),
                 }
             });
-            match try_join_all(Vec::from_iter(asked)).await {
-                Ok(faults) => (faults.into_iter().flatten().next()?, true),
+            // A fault counts before a question without an answer.
+            let found = join_all(Vec::from_iter(asked)).await.into_iter().filter_map(Result::transpose);
+            match found.min_by_key(Result::is_err)? {
+                Ok(fault) => (fault, true),
                 Err(status) => (format!("the routes of service {name} were not checked: {}", status.message()), false),
             }
         };
