@@ -5,7 +5,7 @@ use hyper::{Request, Response};
 use shoal_common::Level;
 use shoal_proto::{
     Call,
-    pb::{GetClusterRequest, control_client::ControlClient},
+    pb::{GetClusterReply, GetClusterRequest, control_client::ControlClient},
 };
 use std::{
     sync::Arc,
@@ -41,6 +41,18 @@ impl Service<Request<Body>> for Checked {
             }
             Ok(channel.oneshot(request).await?)
         })
+    }
+}
+
+impl crate::Client {
+    /// The cluster. If its level is high enough, the first change need not ask for it again.
+    pub async fn cluster(&self) -> Result<GetClusterReply, Status> {
+        let cluster = self.control().get_cluster(GetClusterRequest {}).await?.into_inner();
+        if let Some(passed) = self.channel.passed.as_ref().filter(|_| Level(cluster.level()) >= Level::OLDEST) {
+            // Another call may be asking at the same time.
+            let _ = passed.set(());
+        }
+        Ok(cluster)
     }
 }
 

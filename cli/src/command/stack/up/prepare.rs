@@ -106,7 +106,7 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
         shoal_client::volumes::claims(&client, ""),
         uploads::list(&client, ""),
         projects::stack(&client, &name),
-        async { client.control().get_cluster(pb::GetClusterRequest {}).await },
+        client.cluster(),
         async { client.control().list_networks(pb::ListNetworksRequest::default()).await }
     );
     let last = match last {
@@ -147,7 +147,7 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     defaults::apply(&mut draft.specs);
     let scope = Scope { services: selection.deployed.clone() };
     let examiner = (purpose != Purpose::OneOff).then_some(&client);
-    let has_rules = Level(cluster?.get_ref().level()) >= Level::V0_5;
+    let has_rules = Level(cluster?.level()) >= Level::V0_5;
     let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner, has_rules).await
     {
         Ok((packed, said)) => {
