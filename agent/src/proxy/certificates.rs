@@ -8,6 +8,7 @@ use std::{
     io,
     path::Path,
     sync::Arc,
+    time::Duration,
 };
 use tokio::{
     sync::watch,
