@@ -1,6 +1,6 @@
 //! `service …`.
 
-use futures::future::join_all;
+use futures::{StreamExt as _, stream};
 use shoal_client::{
     Client,
     pin::{Pinned, same},
@@ -25,7 +25,7 @@ use crate::{
     connection::Connection,
     failure::Failure,
     out,
-    progress::follow::{follow, follow_moves},
+    progress::follow::{WATCHED_MAX, follow, follow_moves},
     table::ports::folded,
 };
 
@@ -258,5 +258,6 @@ async fn scale(client: &Client, s: &Scale) -> Result<(), Failure> {
             wait_for(client, &name, id, version, &s.wait).await.err()
         }
     });
-    report_all(join_all(Vec::from_iter(each)).await.into_iter().flatten().collect())
+    let failures: Vec<_> = stream::iter(Vec::from_iter(each)).buffered(WATCHED_MAX).collect().await;
+    report_all(failures.into_iter().flatten().collect())
 }

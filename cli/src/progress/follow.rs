@@ -14,6 +14,9 @@ use std::collections::BTreeSet;
 use super::show::Show;
 use crate::failure::{Exit, Failure};
 
+/// How many services one command watches at a time. Each may have two calls, and a remote connection takes 1,024.
+pub(crate) const WATCHED_MAX: usize = 500;
+
 /// Why a wait has ended badly.
 #[derive(Debug, Clone)]
 pub(crate) struct Unconverged {

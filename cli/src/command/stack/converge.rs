@@ -1,6 +1,6 @@
 //! Waits for all services of a deploy at once.
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{StreamExt as _, stream};
 use shoal_client::{Client, convergence::Watch, projects::is_stopped, services, state::Outcome};
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
@@ -12,7 +12,7 @@ use crate::{
     command::{report_all, service::note_paths},
     failure::{Exit, Failure},
     out,
-    progress::follow::{Remedy, Unconverged, watched},
+    progress::follow::{Remedy, Unconverged, WATCHED_MAX, watched},
 };
 
 /// The tasks with which each changed service has converged.
@@ -124,8 +124,8 @@ impl Accepted {
         let mut converged = Converged::new();
         let (results, mut failures) = (watch::Sender::new(BTreeMap::new()), Vec::new());
         let followed = self.services.iter().filter(|_| !waits[0].detach);
-        let mut followed =
-            FuturesUnordered::from_iter(followed.map(|it| self.follow(client, it, waits, remedy, results.subscribe())));
+        let followed = Vec::from_iter(followed.map(|it| self.follow(client, it, waits, remedy, results.subscribe())));
+        let mut followed = stream::iter(followed).buffer_unordered(WATCHED_MAX);
         while let Some((name, ended)) = followed.next().await {
             results.send_modify(|results| _ = results.insert(name, ended.is_ok()));
             let unconverged = match ended {

@@ -16,6 +16,7 @@ use shoal_common::{
 use shoal_proto::pb;
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
 use tokio::{
@@ -38,6 +39,8 @@ const CANARY_REQUESTS: u32 = 8;
 const ASK_EVERY: Duration = Duration::from_secs(1);
 /// Each question is a request to a proxy, and a stack may have thousands of routes.
 static QUESTIONS: Semaphore = Semaphore::const_new(128);
+/// Set once no manager has answered a question in time. The questions behind it are then tried only once.
+static HAS_GIVEN_UP: AtomicBool = AtomicBool::new(false);
 
 /// How the stack answered before the deploy.
 #[derive(Debug, Default)]
@@ -241,7 +244,10 @@ async fn trace_now(client: &Client, url: &str) -> Result<Option<pb::TraceReply>,
             {
                 return Ok(None);
             }
-            Err(status) if Instant::now() >= end => return Err(status),
+            Err(status) if Instant::now() >= end || HAS_GIVEN_UP.load(Ordering::Relaxed) => {
+                HAS_GIVEN_UP.store(true, Ordering::Relaxed);
+                return Err(status);
+            }
             Err(_) => sleep(ASK_EVERY).await,
         }
     }
