@@ -39,8 +39,9 @@ pub(crate) struct Certificates {
 
 impl Certificates {
     pub(crate) fn new(table: watch::Receiver<Arc<Table>>) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let made = rcgen::generate_simple_self_signed(["shoal.invalid".to_owned()])?;
-        let pair = KeyPair { chain: made.cert.pem(), key: Content(made.signing_key.serialize_pem().into()) };
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let made = rcgen::CertificateParams::new(["shoal.invalid".to_owned()])?.self_signed(&key)?;
+        let pair = KeyPair { chain: made.pem(), key: Content(key.serialize_pem().into()) };
         Ok(Self { named: Mutex::default(), fallback: load(&pair, None)?, table })
     }
 
