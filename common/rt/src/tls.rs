@@ -61,7 +61,10 @@ fn setup(e: impl std::fmt::Display) -> SetupError {
 /// The cryptography of every TLS connection.
 #[expect(deprecated, reason = "the tunnel needs ring too, and aws-lc would be a second library of C to build")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = rustls::crypto::ring::default_provider();
+    // rustls prefers P-384, with which a handshake takes several times as long.
+    provider.kx_groups.sort_by_key(|group| group.name() == rustls::NamedGroup::secp384r1);
+    Arc::new(provider)
 }
 
 fn roots(cas: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, TlsError> {
