@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Shows that a healthy cluster has no false finding, while services are updated, leaders are killed and all cores are busy:
 # calm.sh [MINUTES], by default 10. Needs root. SHOAL=PROGRAM uses an existing build.
+# The findings that count are those about a path, a policy or a limit.
 set -uo pipefail
 cd "$(dirname "$0")/../.." || exit
 . deploy/build.sh

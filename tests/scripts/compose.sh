@@ -2,6 +2,7 @@
 # Tries Docker's API with Docker Compose 5, Docker's command 29 and Testcontainers for Python:
 #     compose.sh [PROGRAM]      (default: a build of this checkout)
 # The first two come from conda-forge and the third from PyPI, into target/compose. Needs micromamba and root.
+# It also tries `docker login` with `stack deploy --with-registry-auth`.
 # shellcheck disable=SC2016,SC2317 # other shells expand the quoted text, and `check` calls the functions
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # PostgreSQL keeps 10,000 rows through all that can happen to its volume: database.sh [PROGRAM]. It runs in a lab of three
 # managers and two workers. After each step it has to run on the expected host, with the same rows.
+# The steps include prunes, moves, lost managers and a restore.
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 if [ "$(id -u)" -ne 0 ]; then

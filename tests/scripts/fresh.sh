@@ -3,6 +3,7 @@
 #     fresh.sh ARCHIVE     the quickstart of a release's archive, without a compiler
 #     fresh.sh --sources   the quickstart and the short suite of the last commit, with this machine's Rust and crates, but no nextest
 # SUITE is the Debian: bookworm (12, the default) or trixie (13). The times include the installation of packages.
+# Its /etc/resolv.conf is a symlink, as with systemd-resolved.
 set -euo pipefail
 [ $# -eq 1 ] || { echo "usage: fresh.sh ARCHIVE, or fresh.sh --sources" >&2; exit 2; }
 [ "$(id -u)" -eq 0 ] || { echo "fresh: run as root" >&2; exit 1; }

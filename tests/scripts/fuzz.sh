@@ -2,6 +2,24 @@
 # Runs the tests of the parsers under libFuzzer, one on each core: fuzz.sh [MINUTES] [TARGET…]
 # By default, all targets run for 10 minutes each. The target `layer` needs root. JOBS sets how many run at once.
 # Inputs and logs stay in target/fuzz/TARGET, and the next run continues from them. The exit status is 0 if all passed.
+#
+# No target may panic. Each has an input, and most have more that must hold:
+#   compose         a stack file and the files that it names: the output of `stack config` loads as the same project
+#   dotenv          .env and env_file: any text in quotation marks is read back
+#   template        a template: no error shows a value, and text without actions stays
+#   flags           a command line, up to the spec: a refusal has a message
+#   values          durations, sizes, ports, mounts and other values of flags: any text in quotation marks is one word
+#   layer           a layer or the archive of a volume: nothing outside its directory changes, and the digest is right
+#   store_damage    damage to the files of the Raft store: the store is refused, or nothing of it is lost
+#   store_content   the store's files with valid checksums: a second start reads the same
+#   backup          a backup, or a state with a valid digest: what is read is the same when it is written again
+#   dns             a query, and what an upstream server sends: only a reply with the query's ID and question counts
+#   request_head    the head of a request to a route: no dot segment and no forged X-Forwarded-* reaches a task
+#   route           the value of --route: it is read back as it is written
+#   proxy_protocol  a header of the PROXY protocol: the bytes after it change nothing
+#   password_file   the password file of a route
+#   pem             a certificate and its key: what was read can be read again
+#   cni             a request of CNI, netavark or Docker: a container can always be disconnected, and CNI's answer is JSON
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . deploy/deps.sh

@@ -4,6 +4,7 @@
 # `availability` checks the laws of replacements, `claims` that no slot starts on other data than its own, and `snapshots` what a
 # restore brings back. The default is these three, of which CI runs a few dozen histories. `confinement` has a user of one team make
 # 500 random calls in each history.
+# None of them may reach another team's stack.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 . deploy/deps.sh

@@ -2,6 +2,7 @@
 # Installs and upgrades packages on three hosts with systemd, while things go wrong: installs.sh COMMIT [PROGRAM]
 # The upgrade is from that release to PROGRAM (default: a build of this checkout). A stand-in for ssh enters the
 # hosts. The judge is the process that systemd runs on each. Needs root.
+# The faults are damaged or older packages, wrong settings, a lock, and daemons that do not start.
 # shellcheck disable=SC2016,SC2317 # the hosts' shells expand the quoted text, and `check` calls the functions
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../.." && pwd)

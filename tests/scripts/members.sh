@@ -2,6 +2,7 @@
 # Three members of etcd form their cluster, although their health check needs its quorum: members.sh [PROGRAM]. By hostnames they
 # need --resolve-early. By the names of slots they need nothing, and neither do two standbys of PostgreSQL.
 # It runs in a lab, with Debian's PostgreSQL, and the etcd and etcdctl of PATH, or else Debian's.
+# It deploys with both `up` and `stack deploy`.
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 if [ "$(id -u)" -ne 0 ]; then

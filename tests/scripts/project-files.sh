@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Runs seeded histories of a writable directory under `shoal up`: project-files.sh [PROGRAM [SEED…]]
 # The default seeds are 1 to 20. The steps and the judges are in projects/files.py.
+# A history has edits, writes of tasks, deploys from two clones and a tarball, failures, rollbacks, restores, and a daemon that is
+# killed during a merge.
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 shoal=${1:-}

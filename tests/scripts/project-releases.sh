@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # Takes a Django project and a Node project through 20 releases from two clones: project-releases.sh [PROGRAM [django|node]]
 # The steps and the judges are in projects/releases.py.
+# Each project has `.:/code`, SQLite and a migration. The releases include failures, rollbacks, `compose restart`,
+# `compose run --build` and `down`. After each command, a request must get the right version, and no upload or row may be missing.
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 shoal=${1:-}

@@ -3,6 +3,7 @@
 # For example, managers that were replaced and return: repeat.sh 20 survive::recovery
 # NAME is a part of the tests' names. The outputs of failed tries stay in target/repeat.
 # The tests of `upgrade` need `upgrade.sh --build` first.
+# SHOAL_TEST_RELOADS=100 repeat.sh 1 ingress::reloads reloads the hosts' firewalls 100 times under load, while tcpdump watches the underlay.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 tries=${1:-}

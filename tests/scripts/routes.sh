@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Asks a route with wrk (HTTP/1.1) and h2load (HTTP/2) through each of three lab hosts, from outside and over TLS, while the
 # cluster changes. Fails if a request does. Then it cuts the power of each host.
+# The changes are a release, a rollback, a renewal, a drain, killed daemons and an upgrade.
 #
 #   tests/scripts/routes.sh [OLD [NEW]]     two different builds with routes; by default the quick and the release build
 set -uo pipefail

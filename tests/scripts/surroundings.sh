@@ -5,6 +5,7 @@
 # It runs the cases of CI, and COUNT seeded combinations of flags. --record also rewrites Docker's answers for CI, in
 # tests/testdata/surroundings. --vm runs both under Debian's kernel, with cgroup v2 and AppArmor. If ANSWERS names a directory,
 # the answers of both are kept there. Needs root.
+# With --vm it also compares `exec` and health checks after the first process has moved into a child cgroup.
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../..")
 data=$repo/tests/testdata/surroundings programs=$repo/target/dockerd-trixie name=surroundings$$ mode=

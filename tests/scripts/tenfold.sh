@@ -2,6 +2,7 @@
 # Times commands at a usual size and at ten times that, on one host: tenfold.sh [PROGRAM [CASE…]]
 #
 # Each line has both times, and both CPU times of the command and the daemon. The last figure is their ratio, which should be at most 10.
+# The cases grow the services, routes, networks, ports, volumes, secrets or files of a project.
 # shellcheck disable=SC2016,SC2317 # the shell of the host expands these lines, and the cases are called by their names
 set -uo pipefail
 repo=$(realpath "$(dirname "$0")/../..")

@@ -3,6 +3,7 @@
 # commit that is built first; by default the last release. NEW_PROGRAM is by default a build of this checkout.
 # The first lab has an object of each kind. In the second, clients write and ask for pages meanwhile. In the third, PostgreSQL gets rows.
 # Further labs of release 0.4 get their transport behind firewalls, while connections stay open.
+# From a release before the last, all managers are upgraded together, also with a dead one, and a worker is left behind.
 # The exit status is 0 if no object, write or row was lost, no request failed, and no task was restarted.
 #
 # upgrade.sh --build: builds only the program to which the tests upgrade (target/quick/shoal-next). It is this version with

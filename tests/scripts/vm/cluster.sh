@@ -6,6 +6,7 @@
 # Before that it runs servers.sh, once with ufw and once with firewalld.
 # --arm64 makes w1 a machine with arm64, which runs the program of this package (`package.sh --arm64`).
 # The tunnels of m1 and w1 are the kernel's WireGuard, and that of m2 is in user space.
+# The cluster goes through reboots, power failures, and changes of an address and an MTU. CI runs --short.
 # Each check prints a line, and the last line counts them. The machines, their network and their disks live in
 # namespaces of this script, so nothing is left when it ends, however it ends.
 set -uo pipefail

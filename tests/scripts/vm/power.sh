@@ -4,6 +4,7 @@
 # A round cuts the power of one manager, of two and of all three, and reboots one. Meanwhile clients write, and a service
 # is created or updated. What a machine had not yet written to its disk is lost. SEED=N repeats the choices of the run
 # that printed N. After Ctrl-C, the table shows the tries so far.
+# A try counts as late after 60 s, which includes the boot.
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../../.." && pwd)
 rounds=${1:-5}

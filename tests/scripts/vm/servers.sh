@@ -3,6 +3,9 @@
 #     servers.sh ufw|firewalld [PROGRAM]      (default: target/release/shoal)
 # The applications run on w1, and their clients ask m1. Before Shoal is installed, m1 is a router for a network behind
 # it, and w1 is none. Both have their IPv6 default route from router advertisements.
+# PostgreSQL, Redis and nginx are built from Debian's packages (vm/images), and come from a registry with a self-signed certificate
+# and a password. They must answer across machines, be confined by AppArmor, and survive a firewall reload and a reinstallation.
+# A reboot must lose no acknowledged write, and the hosts' routes must not change. A run takes two cores for 15 minutes or more.
 # A debug build is too slow for this. On a busy machine, PATIENCE (default 4) multiplies all time limits.
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../../.." && pwd)

@@ -3,6 +3,7 @@
 # only cgroup v2. All is built outside, because the machine is emulated. SUITE=trixie takes Debian 13 instead of 12.
 #     stock.sh [PATTERN]
 # With a pattern, it runs only the tests whose "PACKAGE NAME" matches. The quickstart has the name `quickstart`.
+# It runs a debug build, so libfaketime slows the machine's clocks.
 # shellcheck disable=SC2034,SC2154 # it shares variables with the scripts that it reads
 set -euo pipefail
 repo=$(realpath "$(dirname "$0")/../../..")
