@@ -19,7 +19,7 @@ use crate::config::Config;
 
 /// How long the other managers may take to demote a manager that leaves.
 const STEP_DOWN_TIMEOUT: Duration = Duration::from_secs(15);
-/// How many containers a warning names.
+/// How many containers a message names.
 const MAX_NAMED: usize = 20;
 
 impl Cluster {
@@ -27,15 +27,9 @@ impl Cluster {
     pub(crate) async fn describe_leave(&self, force: bool) -> Vec<String> {
         let active = self.active.lock().await;
         let Some(present) = active.as_ref() else { return Vec::new() };
-        let listed = present.agent.containers().unwrap_or_default().containers;
-        let standalone =
-            Vec::from_iter(listed.into_iter().filter(|it| it.service == 0).filter_map(|it| Some(it.spec?.name)));
-        let files = (!standalone.is_empty()).then(|| {
-            let more =
-                standalone.len().checked_sub(MAX_NAMED + 1).map(|n| format!(" and {} more", n + 1)).unwrap_or_default();
-            let named = standalone[..standalone.len().min(MAX_NAMED)].join(", ");
-            format!("a leave deletes these containers with their files, except for volumes: {named}{more}")
-        });
+        // Otherwise the refusal names them.
+        let is_allowed = force || self.is_copy() || present.agent.status().removed;
+        let files = deleted_containers(&present.agent).filter(|_| is_allowed);
         let state =
             (force && is_only_manager(&present.credentials, &present.agent)).then(|| format!("{ONLY_MANAGER}. {KEPT}"));
         state.into_iter().chain(files).collect()
@@ -102,6 +96,10 @@ impl Cluster {
         }
         if !force {
             self.host().check_unclaimed().map_err(Status::failed_precondition)?;
+            if let Some(loss) = deleted_containers(agent) {
+                let remedy = "copy what you need, and remove them with 'shoal rm --force NAME'; or leave with --force";
+                return Err(Status::failed_precondition(format!("{loss}; {remedy}")));
+            }
         }
         if let Ok(manager) = self.handle.manager()
             && manager.may_step_down().await?
@@ -172,6 +170,17 @@ pub(super) const ONLY_MANAGER: &str = "this host is the only manager, so only it
 const COPY_HAS_VOLUMES: &str = "this machine counts as a copy, and has volumes. If they have the newer data, make it the node: \
     shoal node update --machine IP HOST. Otherwise leave with --force: they stay, but no service uses them again";
 const KEPT: &str = "A leave sets them aside, and the other hosts are left without a manager";
+
+/// Names the standalone containers. Unlike tasks, they start nowhere else.
+fn deleted_containers(agent: &Agent) -> Option<String> {
+    let listed = agent.containers()?.containers;
+    let names = Vec::from_iter(listed.into_iter().filter(|it| it.service == 0).filter_map(|it| Some(it.spec?.name)));
+    let (named, others) = names.split_at(names.len().min(MAX_NAMED));
+    let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
+    (!named.is_empty()).then(|| {
+        format!("a leave deletes these containers with their files, except for volumes: {}{more}", named.join(", "))
+    })
+}
 
 pub(super) fn is_only_manager(credentials: &Credentials, agent: &Agent) -> bool {
     let identity = credentials.current();

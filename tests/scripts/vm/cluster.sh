@@ -189,7 +189,7 @@ check "w1 is drained" ask node update --availability drain w1
 empty() { ask service ps web --format json | jq -es 'all(.Node != "w1" or .State != "running")' >/dev/null; }
 check "its tasks run elsewhere" within 90 empty
 check "it becomes a worker" ask node demote w1
-check "it leaves the cluster" on w1 shoal leave
+check "it leaves the cluster" on w1 shoal leave --force
 hosts="m1 m2"
 check "all replicas answer on the others" answers web
 hosts="m1 m2 w1"

@@ -260,8 +260,8 @@ pub struct JoinToken {
 
 #[derive(Debug, Args)]
 pub struct Leave {
-    /// Leave even if this host has the data of services, or is a manager; the remaining managers may lose their quorum.
-    /// The last manager sets the cluster's state aside, and leaves the other hosts without a manager
+    /// Leave even if this host has standalone containers or the data of services, or is a manager; the remaining
+    /// managers may lose their quorum. The last manager sets the cluster's state aside, and leaves the other hosts without a manager
     #[arg(short, long)]
     pub force: bool,
     /// Become again the manager whose state the last leave has set aside

@@ -38,7 +38,9 @@ fn the_volume_of_a_standalone_container_goes_only_on_request() -> anyhow::Result
             has_on_disk(lab, host, "written", "")?;
             run("left", "")?;
         }
-        sh(lab, "w1", "shoal leave")?;
+        let refused = lab.shoal("w1", ["leave"])?.failure(4)?;
+        ensure!(refused.contains("except for volumes: left;"), "{refused}");
+        sh(lab, "w1", "shoal cp left:/d/written - >/dev/null && shoal leave --force")?;
         has_on_disk(lab, "w1", "written", "left\n")
     })
 }
