@@ -35,7 +35,7 @@ fn main() -> io::Result<()> {
     }
     fs::write(Path::new(&env::var_os("OUT_DIR").unwrap_or_default()).join("page.rs"), format!("&[{page}]"))?;
     // At a random address, each supervisor would rewrite its own copy of all pointers in the program's constants. `shoal` itself
-    // faces the network, and stays position-independent. See "Memory" in docs/internals/hosts.md.
+    // faces the network, and stays position-independent.
     if env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux") {
         println!("cargo::rustc-link-arg-bin=shoal-supervisor=-no-pie");
         // The tests start a debug build thousands of times, and those pointers would be more than half of each start.

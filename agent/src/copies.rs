@@ -1,5 +1,7 @@
 //! Gives each writable copy the files that the assignment names for it: before a container starts with it, when a client asks, and
 //! whenever the assignment changes.
+//!
+//! `up` asks the host for a trial of the merge before it deploys. A preparation repeats the trial, for other clients.
 
 use shoal_common::{
     assignment::Assignment,

@@ -1,4 +1,8 @@
 //! The daemon's side of routes. It keeps one [`crate::proxy`] of this build serving the host's assignment, and retires all others.
+//!
+//! The proxy gets a new table once the kernel leads to its tasks. The host acknowledges an assignment that removes a
+//! task only when its proxy has no request there, and the task's host waits for those acknowledgements before the stop
+//! signal.
 
 mod launch;
 

@@ -1,4 +1,6 @@
 //! Conditions: what is wrong with a host that still sends heartbeats, or with one of its workloads.
+//!
+//! Beyond a condition's effect, the managers act on only three codes: `Stalled`, `ShuttingDown` and `FirewallBlocks`.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

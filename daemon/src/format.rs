@@ -1,5 +1,7 @@
 //! The format version of a data directory. It covers the small files that have no version of their own: `cluster.json`,
 //! the identity, and the records of containers, images and volumes.
+//!
+//! The log, Raft's snapshots, backups, plans, the host's assignment and its yielded ports each have their own version.
 
 use anyhow::{Context as _, ensure};
 use shoal_rt::durable;

@@ -1,4 +1,9 @@
 //! The async runtimes of a daemon. [`shoal_rt::apart`] says why there are several.
+//!
+//! - `main` runs users' commands, handshakes, the leader's loops and the local agent.
+//! - `raft` runs Raft, and relays heartbeats to the leader. A higher priority would lower the rate of writes.
+//! - `hosts` serves the calls of other hosts, and their streams of assignments.
+//! - `heartbeats` answers the heartbeats of hosts, at a higher priority.
 
 use shoal_rt::apart::Threads;
 use std::{

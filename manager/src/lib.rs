@@ -1,4 +1,10 @@
 //! The shell of the control plane: serves users and agents, and connects Raft with the pure crates.
+//!
+//! - `api` turns the requests of users into log entries, and `access` decides who may call.
+//! - `dispatcher` serves the agents, and `lines` calls them.
+//! - `leader` has the loops that only the leader runs.
+//! - `membership` starts and ends a manager, and `ca` issues the certificates of hosts.
+//! - `blobs` keeps uploaded images, `routes` gets the certificates of routes, and `snapshots` runs restic.
 
 // The futures of the leader's loops nest deeper than the default allows.
 #![recursion_limit = "256"]

@@ -2,6 +2,9 @@
 //!
 //! The order for a line travels over the worker's session, with whichever manager that is. The line itself leads to the manager
 //! that wants it, so no manager makes a call for another.
+//!
+//! A line is a connection of its own, so a large `cp` delays no heartbeat. Calls to managers, and calls that test an
+//! address, are only dialled.
 
 use futures::{FutureExt as _, Stream, StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;

@@ -1,5 +1,7 @@
 //! When jobs with a schedule run. Schedules are cron expressions in UTC, so that neither time zones nor daylight saving
 //! time matter.
+//!
+//! Only this module reads cron expressions. The log has the times at which jobs ran.
 
 use chrono::{DateTime, Utc};
 use croner::{

@@ -1,4 +1,6 @@
 //! Pulls images from registries, or from the managers if they were uploaded.
+//!
+//! Nothing is parsed or unpacked before its digest is checked. Only the answer for a tag is taken on trust.
 
 mod catalog;
 mod layers;

@@ -2,6 +2,9 @@
 //!
 //! Data that the proxy has read is a [`Chunk`], which has its own charge until it is written. Data that it has not read cannot
 //! be seen. So a [`Flow`] is charged for full buffers from each chunk on, until its source turns out to be empty.
+//!
+//! hyper and h2 do not say how much they have buffered. The kernel also takes answers in faster than a busy proxy reads
+//! them, so under load a request reserves its answer's buffer before it is sent (`forward.rs`).
 
 use bytes::{Buf, Bytes};
 use hyper::body::{Body as _, Frame, Incoming};

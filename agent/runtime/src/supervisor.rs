@@ -5,6 +5,34 @@
 //! be a socket to a client that attached before the start, so that this client gets all output.
 //!
 //! SIGTERM does not end it. It stops the container as `stop` would, and stays to store the last output.
+//!
+//! libcontainer creates the namespaces, the cgroup, `/dev`, `/proc` and `/sys`. runc and dockerd do more, and so does
+//! this crate, by one rule: **nothing of a container steers a process that is still privileged.** These are the
+//! counterparts of runc 1.5 and Docker 26.1:
+//!
+//! - The supervisor runs from a read-only mount (CVE-2019-5736, `supervisor_program/read_only.rs`).
+//! - It is not dumpable while it joins a container (CVE-2016-9962, `supervisor/payload.rs`). As under runc, that does
+//!   not stop a container with `SYS_PTRACE`.
+//! - It loads no library of the image (CVE-2019-14271): it parses `/etc/passwd` itself, and sets the variables only at
+//!   execve(2) (`process/user.rs`). It opens only ordinary files (`container/rootfs.rs`).
+//! - The user's mounts are attached after `pivot_root`, by descriptors, so no race leads them out of the root
+//!   (CVE-2021-30465, CVE-2024-45310, `container/mount.rs`).
+//! - libcontainer uses `/dev`, `/dev/null` and the console before any shared file is mounted, and `/dev` is never a
+//!   symlink (CVE-2025-31133, CVE-2025-52565, CVE-2026-41579, `spec/trees.rs`).
+//! - The masks in `/proc` and `/sys` go on top of the user's mounts, and a mounted `/dev` is left alone
+//!   (`spec/trees.rs`, `supervisor/dev.rs`).
+//! - Unlike runc, it allows mounts inside `/proc`. But sysctls are written before them, and the AppArmor profile is
+//!   entered by a path that crosses no mount (CVE-2019-16884, CVE-2019-19921, CVE-2025-52881, `spec/apparmor.rs`).
+//! - The working directory is checked, and descriptors are closed (CVE-2024-21626, `supervisor/place.rs`,
+//!   `process/inherited.rs`).
+//! - A process gets no inheritable capabilities (CVE-2022-29162), and keeps its user's main group (CVE-2022-36109).
+//!   Limits, AppArmor, no-new-privileges and seccomp also apply to an exec process (`supervisor/payload.rs`).
+//! - Cgroups are read-only (CVE-2023-25809), and devices are filtered (`cgroup.rs`).
+//! - A container gets a session keyring, the umask 022, and default signal actions (`process/inherited.rs`).
+//! - Files are copied on a thread with the container's root, without `/proc` and devices (CVE-2018-15664,
+//!   `runtime/files.rs`).
+//!
+//! Not done: SELinux labels, remapped users, and hooks.
 
 mod dev;
 pub(crate) mod exec;

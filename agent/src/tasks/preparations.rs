@@ -1,5 +1,7 @@
 //! Prepares for the tasks that will replace others: gets their images, and runs those checks of a start that disturb no
 //! running task. The managers end the old task only after the report that this is done.
+//!
+//! Of sidecars, only the images are checked.
 
 use shoal_common::{
     WorkloadId,

@@ -1,4 +1,6 @@
 //! How the start and the end of a container affect the others that share its network stack.
+//!
+//! The end of a task is reported only after the end of everything that uses its addresses.
 
 use shoal_common::{Name, WorkloadId, assignment::Assignment, container::Kind, health::Health};
 use shoal_runtime::ContainerState;

@@ -1,4 +1,6 @@
 //! The program's allocator. A busy manager answers about a third more writes with mimalloc than with the system's.
+//!
+//! `shoal-supervisor` uses the system's allocator.
 
 use mimalloc::MiMalloc;
 

@@ -4,6 +4,9 @@
 //! create the namespaces, links and mounts of a lab. The namespace exists as long as one process of the lab runs, and
 //! later commands join it through such a process. If none runs, a new namespace works as well, because all files belong
 //! to the user.
+//!
+//! A daemon does not ask whether it has root on the machine. It detects which users exist
+//! (`agent/image/src/files/ids.rs`), and whether there are cgroups (`agent/runtime/src/cgroup.rs`).
 
 use nix::{
     errno::Errno,

@@ -39,7 +39,8 @@ pub struct ProxyAssignment {
     /// The thumbprint of the ACME account's key, from which every proxy can answer a challenge.
     pub thumbprint: Option<String>,
     pub trusted: Vec<IpNet>,
-    /// The entry that last changed a certificate.
+    /// The entry that last changed a certificate. Hosts store their assignments, so they fetch the certificates and
+    /// their keys with a call of their own.
     pub certificates: LogIndex,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub proxy_protocol: bool,

@@ -1,4 +1,7 @@
 //! The operations that all tables of an assignment have in common: compare, change, store and load.
+//!
+//! One list of tables defines the assignment, its delta, and the rows that a host stores. Only the protobuf messages
+//! name each table again.
 
 use serde::Serialize;
 

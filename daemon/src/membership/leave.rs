@@ -1,4 +1,7 @@
 //! Takes this host out of its cluster, for `shoal leave`.
+//!
+//! The managers first drain the host, and then mark it as down for good. Only then does the host remove its containers
+//! and networks. If no manager answers, it leaves anyway.
 
 use shoal_agent::{Agent, Host};
 use shoal_common::node::Role;

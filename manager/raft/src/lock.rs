@@ -2,6 +2,9 @@
 //!
 //! So a stolen or discarded disk reveals nothing. After each start of the daemon, somebody has to unlock the store.
 //! This process then remembers the decrypted key, because it may open the store again.
+//!
+//! The unlock key is part of the state, so every manager locks its own store (`manager/src/membership/lock.rs`). A
+//! locked host runs only its agent.
 
 use chacha20poly1305::{KeyInit as _, XChaCha20Poly1305, aead::Aead as _};
 use parking_lot::{Mutex, MutexGuard};

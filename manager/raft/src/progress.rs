@@ -1,5 +1,12 @@
 //! Judges the group by its log: whether entries are committed, and which members stay behind. A member answers heartbeats
 //! even if its disk hangs or its link is too slow, so its answers show neither.
+//!
+//! A *stalled* leader cannot log, so it counts as no manager. Raft's heartbeats tell the followers, and the answers to
+//! their own heartbeats tell the hosts, which then restart their own tasks. The sessions go on, so hosts stay ready,
+//! leases are renewed, and removals reach the hosts.
+//!
+//! A member that is behind does not become a voter. If it stays behind, the leader refuses the heartbeats that it
+//! relays, so its hosts go to other managers.
 
 use openraft::ServerState;
 use parking_lot::{Mutex, MutexGuard};

@@ -1,6 +1,10 @@
 //! Encrypts the log and the snapshots on a manager's disk: they contain the key of the CA, the join tokens, and secrets.
 //!
 //! Each store has a key of its own, in the file `key` beside it. A copy of the disk without that file is useless.
+//!
+//! Only the payloads of records and the snapshots are encrypted, and the file `mark` is not. A store from before
+//! encryption has no key, and stays unencrypted until its host is demoted and promoted. Other managers get snapshots
+//! decrypted, over TLS.
 
 use chacha20::{
     XChaCha20,

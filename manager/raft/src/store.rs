@@ -12,6 +12,14 @@
 //! A store is created each time that a host becomes a manager (`create`), and opened many times (`open`). Opening never
 //! creates: a member that has voted must not vote again with an empty log. If something cannot be read, it is left as
 //! it is, and the member does not start ([`crate::Refusal`]).
+//!
+//! A member cannot notice that its whole directory is an older copy. Only the leader can, because the log lacks entries
+//! that the member has acknowledged (`E-LOG-BEHIND`).
+//!
+//! No existing store fits. sled 0.34 loses acknowledged entries of 14 kB in power cuts. redb rewrites the pages of a
+//! tree, although a log needs only appends. raft-engine has its own threads, so it cannot run in the simulation.
+//! Neither of these two can tell a torn last write from damage to acknowledged entries, because their records do not
+//! name the last durable record.
 
 use shoal_common::finding::Code;
 use std::{io, sync::Arc};

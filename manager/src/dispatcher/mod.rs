@@ -1,5 +1,9 @@
 //! The dispatcher: sends assignments to agents, and receives their heartbeats and reports. Every manager can serve
 //! every agent.
+//!
+//! The cost of a change should depend on its size, and not on that of the cluster. So `feed` wakes only the streams
+//! that a change concerns, `assignments` sends differences, `encoded` and `ingress` encode a shared change once, and
+//! `pace` batches fast changes. `cargo bench -p shoal-control --bench change` prints what one more replica costs.
 
 mod assignments;
 mod backlog;

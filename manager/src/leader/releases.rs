@@ -1,4 +1,6 @@
 //! Fetches the evidence that updates need from the hosts. [`shoal_control::release`] makes the decisions.
+//!
+//! Only the conclusions are logged, so a new leader begins its comparison of requests again.
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use shoal_common::{

@@ -2,6 +2,9 @@
 //!
 //! After each entry, every changed row is projected from the old and from the new state. A node is touched only if the
 //! two projections differ. So no kind of change can be forgotten, and the streams of other nodes do nothing.
+//!
+//! `manager/state/tests/it/properties.rs` checks with random commands that no host misses a change, and that no host is
+//! woken if its assignment is the same.
 
 use shoal_common::{
     Level, LogIndex, NetworkId, NodeId, ServiceId, Subnet, WorkloadId,

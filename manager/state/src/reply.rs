@@ -1,4 +1,5 @@
-//! What `apply` answers. A rejection is an ordinary, replicated answer that changed nothing.
+//! What `apply` answers. A rejection is an ordinary, replicated answer. It changes only the audit log, and the answers
+//! that are kept for retries.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{

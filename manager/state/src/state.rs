@@ -282,7 +282,8 @@ pub struct State {
     #[serde(default, skip_serializing_if = "LogHosts::is_empty")]
     pub log_hosts: LogHosts,
     /// How many endpoints and VIPs each service and container holds in a network. The key is a name (`service web`),
-    /// because tasks that are shutting down keep their addresses after their service is gone.
+    /// because tasks that are shutting down keep their addresses after their service is gone. The keys are part
+    /// of the state's digest, so their wording must not change.
     pub(crate) holders: Table<(NetworkId, String), u64>,
     #[serde(skip)]
     pub(crate) changes: Changes,

@@ -1,5 +1,7 @@
 //! What a user's change does to data and to ports, found by comparing the states before and after it. So the messages do not depend
 //! on which command has made the change.
+//!
+//! The API makes this comparison, and `apply` does not. So it holds up no automatic rollback, failover or restore.
 
 mod copies;
 mod data;

@@ -3,6 +3,9 @@
 //! The checks of all replicas often fail for one cause, such as a database that is away. A restart does not help then, and
 //! costs a start, a backoff and an attempt. So an unhealthy task stays while another slot is being restarted: if that one
 //! serves again, restarts help, and if the cause ends first, the task recovers by itself.
+//!
+//! The host of a task that has served only reports its health. But a host itself stops an unhealthy task of a job, and
+//! restarts a sidecar.
 
 use std::time::Duration;
 

@@ -1,5 +1,8 @@
 //! Which snapshots hosts should take and fetch now ([`decide`]), and what the leader should do to the repositories
 //! ([`upkeep`]).
+//!
+//! A user's command only logs a request. It becomes an *order*, which stays in its host's assignment until the log has
+//! the result. So a new leader needs no memory of its own.
 
 pub mod catalog;
 pub mod choice;

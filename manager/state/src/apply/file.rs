@@ -1,4 +1,7 @@
 //! Secrets and configs. Each new content is a version, which is kept for as long as a service may need it.
+//!
+//! The spec of a service names a version. So new content updates exactly the services that use it, and a rollback finds
+//! the old content. Assignments omit the content, because hosts write them to disk (`agent/src/files.rs`).
 
 use shoal_common::{
     Invalid, Name, ServiceId, TaskId,

@@ -1,6 +1,16 @@
 //! Claims: which volume instance or directory a slot has used. They outlive tasks, services, nodes and epochs, so that a slot that
 //! had data never starts on other data, or on none. Only a user ends a claim, by removing the volume
 //! or by abandoning the data.
+//!
+//! An *instance* is one host's copy of a volume. A claim has the service's name instead of its id, so it outlasts
+//! `service rm`. Three places enforce it:
+//!
+//! - The scheduler chooses the host of the instance (`manager/control/src/scheduler/data.rs`).
+//! - `apply` skips any other placement.
+//! - The host compares the instance's id before the start, because its last report may be outdated
+//!   (`agent/src/tasks/volumes.rs`).
+//!
+//! `manager/control/tests/decide/claims.rs` checks with random histories that each slot starts only on its own data.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{

@@ -1,4 +1,7 @@
 //! The one upload that each writable copy has. The specs of services may name several, and only decide which tasks are replaced.
+//!
+//! It is a row of its own, because services that share the volume may be of different releases. The row also has Git's
+//! status of each file, which is no part of the upload's digest.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{

@@ -1,4 +1,6 @@
 //! Where the next task of a slot will run, and whether that node is ready for it.
+//!
+//! A preparation keeps that node's capacity from other tasks until the task is created.
 
 use serde::{Deserialize, Serialize};
 use shoal_common::{

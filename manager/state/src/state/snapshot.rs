@@ -1,5 +1,7 @@
 //! What the managers know of snapshots: the open orders, and the last result for each slot and repository. Only the
 //! repositories themselves list all snapshots.
+//!
+//! Every key of a repository opens all of it, so each service has a repository of its own.
 
 mod history;
 mod loss;

@@ -3,6 +3,8 @@
 //!
 //! A port leads to its task from before the task's start until its end, so it is there whenever a proxy chooses it. The port
 //! of a restart opens only once the task works: a proxy with an old table still takes it for that of a task that serves.
+//!
+//! So the proxy joins no network, and a request takes the way of a published port's connection, with its encryption.
 
 use ipnet::{IpNet, Ipv4Net};
 use shoal_common::{

@@ -1,4 +1,8 @@
 //! A user's restart of one task.
+//!
+//! The task goes back to `Starting` with a new start number, so it loses its clients and keeps its addresses. Its host
+//! restarts a container whose label has a lower number. The label is on disk, so a new daemon continues the restart.
+//! Sidecars keep running.
 
 use shoal_common::{
     Invalid, ServiceId, TaskId,
