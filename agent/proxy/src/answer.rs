@@ -135,6 +135,7 @@ impl Exchange {
                 }
                 Err(refusal) => return Err(refusal),
             }
+            guard::hide_password_from(&self.client.shared, site, route, &mut head.headers);
         }
         if let Some(target) = self.options.as_ref().and_then(|options| options.redirect.as_ref()) {
             // A wildcard may cover its own target.

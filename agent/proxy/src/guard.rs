@@ -13,6 +13,7 @@ use std::{net::IpAddr, sync::Arc};
 use crate::{
     budget::Holder,
     head::{decoded, without_prefix},
+    passwords::credentials,
     refusal::Refusal,
     shared::Shared,
     table::{Route, Site},
@@ -63,6 +64,17 @@ pub(crate) fn of(site: &Site, own: &Route, path: &str) -> Result<Vec<Arc<Guard>>
     };
     let others = site.routes.iter().filter(|other| !other.guards.is_empty()).filter(is_meant);
     Ok(others.chain([own]).flat_map(|route| &route.guards).cloned().collect())
+}
+
+/// Removes the password of a route above `own`, because a browser repeats it at every path below that route (RFC 7617 §2.2).
+/// The logins of other users may be the task's own, and pass.
+pub(crate) fn hide_password_from(shared: &Shared, site: &Site, own: &Route, headers: &mut HeaderMap) {
+    let Some((user, _)) = credentials(headers) else { return };
+    let above = site.routes.iter().filter(|other| other.path != own.path && is_below(own.path.as_bytes(), &other.path));
+    let mut files = above.flat_map(|route| &route.guards).flat_map(|guard| &guard.auth);
+    if files.any(|secret| shared.files.users(secret).is_none_or(|users| users.has(&user))) {
+        headers.remove(AUTHORIZATION);
+    }
 }
 
 /// Checks all addresses before any password. Removes the password, which is not meant for the task.

@@ -45,6 +45,10 @@ impl Users {
     pub(crate) fn read(file: &[u8]) -> Result<Self, String> {
         Ok(Self { hashes: passwords::read(file)?, known: Mutex::default(), queue: Arc::default() })
     }
+
+    pub(crate) fn has(&self, user: &str) -> bool {
+        self.hashes.contains_key(user)
+    }
 }
 
 impl std::fmt::Debug for Users {
