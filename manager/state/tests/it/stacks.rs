@@ -378,6 +378,26 @@ fn a_rollback_to_a_partial_deploy_brings_back_the_rest_of_the_stack_too() {
 }
 
 #[test]
+fn the_rollback_of_a_failed_release_is_listed_even_if_it_changes_no_service() {
+    let mut w = World::three_nodes();
+    let with_image = |image: &str| {
+        let mut web = on_own(service("shop_web", 1, &[]));
+        web.spec.container.image = image.to_owned();
+        StackSpec { services: vec![web], files: vec![], ..shop("") }
+    };
+    deploy(&mut w, with_image("good"), false).unwrap();
+    let good = w.state.services.named("shop_web").unwrap().spec.clone();
+    deploy(&mut w, with_image("bad"), false).unwrap();
+    let found_before = Default::default();
+    w.apply(Command::FailRelease { name: name("shop"), release: 2, found_before, has_passed: false }).unwrap();
+    let (service, version) = w.state.services.named("shop_web").map(|it| (it.id, it.version)).unwrap();
+    w.apply(Command::UpdateService { service, version, spec: Box::new(good), rollback: true }).unwrap();
+    w.apply(Command::RollBackStack { name: name("shop"), to: None }).unwrap();
+    let releases = w.state.deploys[&name("shop")].releases.iter().map(|it| (it.has_failed, it.restores));
+    assert_eq!(Vec::from_iter(releases), [(false, None), (true, None), (false, Some(1))]);
+}
+
+#[test]
 fn a_rollback_skips_a_release_that_up_has_marked_while_it_was_the_last_one() {
     for (release, expected) in [(2, "1"), (1, "2")] {
         let mut w = World::three_nodes();

@@ -78,7 +78,7 @@ impl State {
         Ok(release.and_then(|it| it.deploy.as_ref()).ok_or_else(|| Invalid::new("to", to, expected))?)
     }
 
-    /// Lists the command as a release, if it is a deploy or a rollback that has changed something.
+    /// Lists the command as a release, if it has changed something, or is the rollback of a failed deploy.
     pub(in crate::apply) fn list_release(&mut self, before: &State, proposal: &Proposal, reply: &Reply) {
         let (name, commit, restored) = match &proposal.command {
             Command::DeployStack { name, commit, spec, .. } if spec.is_release() => (name, commit.clone(), None),
@@ -87,7 +87,10 @@ impl State {
         };
         let (Reply::Stack(changes), true) = (reply, self.level >= migration::LISTS_RELEASES) else { return };
         let mut changes = Vec::from_iter(changes.iter().filter(|it| !matches!(it.did, Did::Kept | Did::Left)).cloned());
-        let Some(Deploys { present, releases, .. }) = self.deploys.get_mut(name).filter(|_| !changes.is_empty()) else {
+        // After `up` has rolled its services back, a rollback changes none. Unlisted, it would make the failed release look good.
+        let is_undone = restored.is_some() && self.level >= Level::V0_5 && before.deploy_has_failed(name);
+        let is_release = !changes.is_empty() || is_undone;
+        let Some(Deploys { present, releases, .. }) = self.deploys.get_mut(name).filter(|_| is_release) else {
             return;
         };
         let has_spec =
