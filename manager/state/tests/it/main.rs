@@ -30,6 +30,7 @@ mod rotation;
 mod routes;
 mod scenario;
 mod stacks;
+mod subnets;
 mod teams;
 mod transport;
 mod uploads;
