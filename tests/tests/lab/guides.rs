@@ -1,4 +1,5 @@
 //! Runs the pages of `docs/guides`: their files are written, and their commands run, as they stand there.
+//! A `text` block has lines that the commands above it must print.
 
 mod api;
 mod balancer;
@@ -7,6 +8,8 @@ mod gateway;
 mod kubernetes;
 mod network;
 mod postgres;
+mod readme;
+mod shown;
 mod swarm;
 mod tutorial;
 mod vpn;
@@ -49,6 +52,8 @@ impl<'l> Guide<'l> {
         for block in text.split("```").skip(1).step_by(2) {
             match block.split_once('\n').context("a block has lines")? {
                 ("sh", commands) => self.blocks.push_back(commands.to_owned()),
+                ("text", lines) => self.blocks.back_mut().into_iter().for_each(|it| shown::attach(it, lines)),
+                ("console", _) => {}
                 (head, content) => fs::write(self.dir.join(head.split('"').nth(1).context("a title")?), content)?,
             }
         }
@@ -56,7 +61,8 @@ impl<'l> Guide<'l> {
     }
 
     fn sh(&self, host: &str, commands: &str) -> anyhow::Result<Output> {
-        self.lab.exec(host, ["sh", "-ec", &format!("cd '{}'; export TMPDIR=$PWD\n{commands}", self.dir.display())])
+        let script = format!("cd '{}'; export TMPDIR=$PWD\n{commands}", self.dir.display());
+        shown::check(commands, self.lab.exec(host, ["sh", "-ec", &script])?)
     }
 
     /// Runs the next block after `prelude`, and returns its output.

@@ -5,7 +5,7 @@ use shoal_tests::{Lab, Shape, eventually, in_lab};
 use std::{collections::VecDeque, fs};
 
 use super::{
-    Guide, M1, SETTLE_TIMEOUT,
+    Guide, M1, SETTLE_TIMEOUT, shown,
     tutorial::{PRELUDE, SCRIPTS, configure_buildah},
 };
 use crate::lab::remote::laptop::{LAPTOP, Laptop};
@@ -39,7 +39,7 @@ impl<'l> Reader<'l> {
         this.guide.read("../tutorial")?;
         for block in std::mem::take(&mut this.guide.blocks) {
             if block.contains("shoal up") || block.contains("shoal stack rollback") {
-                this.sh(&block)?;
+                this.sh(&shown::detach(&block))?;
             }
         }
         this.guide.read("../everyday")?;
@@ -51,7 +51,7 @@ impl<'l> Reader<'l> {
         let line = format!(
             "set -e; cd '{dir}'; {PRELUDE} TMPDIR=$PWD/.. PATH=$(echo {CLIENTS}):$PATH; unset COMPOSE_PROJECT_NAME\n{commands}"
         );
-        self.laptop.sh(&line)?.success().with_context(|| commands.to_owned())
+        shown::check(commands, self.laptop.sh(&line)?)?.success().with_context(|| commands.to_owned())
     }
 
     fn says(&self, commands: &str, part: &str) -> anyhow::Result<()> {
@@ -72,7 +72,7 @@ impl<'l> Reader<'l> {
 
     /// Starts the next block in the background. It ends with the lab at the latest.
     fn start(&mut self, log: &str) -> anyhow::Result<()> {
-        let block = self.block()?;
+        let block = shown::detach(&self.block()?);
         self.sh(&format!("({block}) >../{log} 2>&1 &")).map(drop)
     }
 

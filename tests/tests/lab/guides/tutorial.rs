@@ -31,21 +31,28 @@ pub(super) fn configure_buildah(home: &Path) -> io::Result<()> {
     )
 }
 
+/// Lets `shop.example.com` lead to `m1`, with a certificate of a local CA that curl trusts after [`PRELUDE`].
+pub(super) fn start_ca(guide: &Guide<'_>) -> anyhow::Result<()> {
+    let home = guide.lab.dir("m1")?;
+    fs::write(
+        home.join(".curlrc"),
+        format!("cacert = {:?}\nconnect-to = \"shop.example.com::{M1}:\"\nnoproxy = *\n", home.join("issuer.pem")),
+    )?;
+    let set_up = format!(
+        "cd ..; echo {M1} shop.example.com | cat /etc/hosts - >names; mount --bind names /etc/hosts
+         {SCRIPTS}/pebble.sh . {M1} 86400 shop.example.com={M1}
+         shoal cluster update --acme-directory https://{M1}:14000/dir --acme-ca pebble.pem"
+    );
+    guide.sh("m1", &set_up)?.success().map(drop)
+}
+
 fn run(is_s3: bool) -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 2 }, |lab| {
         let (mut guide, home) = (Guide::open(lab, "../tutorial")?, lab.dir("m1")?);
         configure_buildah(&home)?;
-        fs::write(
-            home.join(".curlrc"),
-            format!("cacert = {:?}\nconnect-to = \"shop.example.com::{M1}:\"\nnoproxy = *\n", home.join("issuer.pem")),
-        )?;
-        let set_up = format!(
-            "{PRELUDE}; cd ..; echo {M1} shop.example.com | cat /etc/hosts - >names; mount --bind names /etc/hosts
-             {SCRIPTS}/tutorial-images.sh; shoal image upload postgres:17
-             {SCRIPTS}/pebble.sh . {M1} 86400 shop.example.com={M1}
-             shoal cluster update --acme-directory https://{M1}:14000/dir --acme-ca pebble.pem"
-        );
-        guide.sh("m1", &set_up)?.success()?;
+        start_ca(&guide)?;
+        let images = format!("{PRELUDE}; {SCRIPTS}/tutorial-images.sh; shoal image upload postgres:17");
+        guide.sh("m1", &images)?.success()?;
         ensure!(guide.blocks.pop_front().is_some_and(|block| block.starts_with("shoal cluster create")));
         let mut shows = |parts: &[&str]| {
             let said = guide.next("m1", PRELUDE)?;
