@@ -76,17 +76,19 @@ impl fmt::Display for Notice {
 pub(super) fn of_cluster(Answers { services, mounts, nodes, networks }: &Answers) -> Vec<Notice> {
     let later = |it: Notice| Notice { change: format!("from the next 'up' on, {}", it.change), ..it };
     let defaults = changed_defaults(services, &|_, _| true).into_iter().map(later);
-    of_transport(nodes)
+    // As in the changelog, what can cause an outage comes first.
+    exposure::of_firewalls(services)
+        .filter(|_| !nodes.is_empty())
         .into_iter()
-        .chain(exposure::of_firewalls(services).filter(|_| !nodes.is_empty()))
+        .chain(of_transport(nodes))
+        .chain(exposure::notices(services))
         .chain(networks::notices(services, networks))
+        .chain(unnamed::notices(services, mounts))
+        .chain(databases::notice(services))
+        .chain(jobs::of_single_tasks(services))
+        .chain(files::notices(services))
         .chain(defaults)
         .chain(jobs::notice(services))
-        .chain(jobs::of_single_tasks(services))
-        .chain(databases::notice(services))
-        .chain(unnamed::notices(services, mounts))
-        .chain(files::notices(services))
-        .chain(exposure::notices(services))
         .collect()
 }
 
