@@ -4,7 +4,7 @@
 flags=()
 case ${CARGO_CRATE_NAME:-} in
 shoal_fuzz) flags+=(--cfg fuzzing) ;;
-shoal | shoal_common | shoal_compose | shoal_dns | shoal_flags | shoal_guest | shoal_image | shoal_raft | shoal_state | shoal_template)
+shoal | shoal_common | shoal_compose | shoal_dns | shoal_flags | shoal_guest | shoal_image | shoal_manager | shoal_proxy | shoal_raft | shoal_state | shoal_template)
     flags+=(-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-{level=3,inline-8bit-counters,trace-compares})
     ;;
 esac

@@ -45,7 +45,7 @@ const VALUES: [&str; 25] = [
 fn command_lines(command: &mut clap::Command) -> Vec<String> {
     let guides: String =
         shoal_fuzz::files(GUIDES).into_iter().filter_map(|file| String::from_utf8(file).ok()).collect();
-    let commands = guides.lines().filter_map(|line| line.strip_prefix("    shoal "));
+    let commands = guides.lines().filter_map(|line| line.trim_start_matches([' ', '$']).strip_prefix("shoal "));
     let mut lines: Vec<String> = commands.map(|line| line.split(" #").next().unwrap().trim().to_owned()).collect();
     for verb in ["create", "service create", "service update", "network create", "pod create"] {
         let own = verb.split(' ').fold(&*command, |command, word| command.find_subcommand(word).unwrap());
