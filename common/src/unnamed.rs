@@ -320,7 +320,7 @@ impl ContainerSpec {
         }
         for mount in self.mounts.iter_mut().filter(|mount| at.is_at(&mount.target)) {
             if !matches!(mount.source, MountSource::Anonymous(_)) {
-                return Err("only a volume without a name is disposable: remove the mount, or this path");
+                return Err("only an anonymous volume is disposable: remove the mount, or this path");
             }
             mount.volume.anywhere = true;
         }

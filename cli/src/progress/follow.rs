@@ -43,11 +43,11 @@ pub(crate) enum Remedy<'a> {
 impl Remedy<'_> {
     fn for_paused_update(self, service: &str) -> Option<String> {
         match self {
-            Self::OfService => {
-                Some(format!("fix it with 'shoal service update', or go back with 'shoal service rollback {service}'"))
-            }
+            Self::OfService => Some(format!(
+                "fix it with 'shoal service update', or roll back with 'shoal service rollback {service}'"
+            )),
             Self::OfStack(stack) => Some(format!(
-                "deploy a mended version, or return to the last good one with 'shoal stack rollback {stack}'"
+                "deploy a fixed version, or return to the last good one with 'shoal stack rollback {stack}'"
             )),
             Self::Later => None,
         }
@@ -131,7 +131,7 @@ fn ended_as(name: &str, ended: Verdict, remedy: Remedy<'_>, show: &mut Show) -> 
             (Exit::NotConverged, format!("{}; {look}", failed(task, failures, why)))
         }
         Verdict::Ended { task, failures, why } => {
-            let next = remedy.for_ended_slot(name).unwrap_or(look);
+            let next = remedy.for_ended_slot(name).filter(|_| !why.contains("update --force")).unwrap_or(look);
             (Exit::NotConverged, format!("{}; {next}", failed(task, failures, why)))
         }
         Verdict::Stuck { why } => {

@@ -80,7 +80,7 @@ impl ProjectService<'_> {
         let edit = format!("{edit} in the Compose file of {project}, and run 'shoal up'");
         if finding.is(Code::UpdatePaused) || finding.is(Code::CrashLoop) {
             Some(format!(
-                "mend the program or the Compose file of {project}, and run 'shoal up'; after a release, 'shoal stack \
+                "fix the program or the Compose file of {project}, and run 'shoal up'; after a release, 'shoal stack \
                  rollback {project}' takes all of its services back"
             ))
         } else if !departs_from_file(&finding.remedy) && !departs_from_file(&finding.command) {

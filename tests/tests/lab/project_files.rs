@@ -61,7 +61,7 @@ fn releases_from_two_clones_keep_the_uploads_and_serve_the_version_that_they_nam
 
         // The files go back after a failed migration, and after a failed start although the site has logs.
         for (file, runs) in [("bad-migration", "3"), ("broken", "4")] {
-            said(&format!("echo 3 >version; touch {file}; ! shoal up web; rm {file}"), &["shop_web has gone back"])?;
+            said(&format!("echo 3 >version; touch {file}; ! shoal up web; rm {file}"), &["shop_web was rolled back"])?;
             project.says(&format!("{VERSION}; {WEB} grep -c . /code/media/runs"), &format!("2 2 {runs}"))?;
         }
         // Only `up` and rollbacks change the files, and a colleague's ignored ones change nothing.

@@ -146,7 +146,7 @@ impl Shop<'_> {
     fn refuses(&self, release: &str, path: &str, why: &str) -> anyhow::Result<Vec<String>> {
         let (said, seen) = self.release(release, path)?;
         let said = said.failure(5).context(release.to_owned())?;
-        ensure!(said.contains(why) && said.contains("shop_worker has gone back"), "{said}");
+        ensure!(said.contains(why) && said.contains("shop_worker was rolled back"), "{said}");
         self.runs("one").map(|()| Vec::from_iter(seen))
     }
 }

@@ -189,7 +189,7 @@ fn mounts(service: &Service, project: &Project) -> Result<Vec<service::Mount>, D
         }
         for mount in all.iter_mut().filter(|mount| at.is_at(&mount.target)) {
             if !matches!(mount.source, service::MountSource::Anonymous(_)) {
-                let advice = "only a volume without a name is disposable: remove the mount, or this path";
+                let advice = "only an anonymous volume is disposable: remove the mount, or this path";
                 return Err(error(&path.at, format!("{} has a mount with a source", at.path()), advice));
             }
             mount.volume.anywhere = true;

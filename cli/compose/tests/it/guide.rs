@@ -15,7 +15,7 @@ const EXTENSIONS: [(&str, &str); 25] = [
     ("allow-from", "[the services that may connect to this one](../policy.md#rules)"),
     ("allow-to", "[the outside addresses to which this service may connect](../policy.md#rules)"),
     ("data", "[what the path holds](../data.md): `local`, `shared` or `none`"),
-    ("disposable", "[the paths whose volumes without a name end with each task](../data.md#volumes-without-a-name)"),
+    ("disposable", "[the paths whose anonymous volumes end with each task](../data.md#anonymous-volumes)"),
     ("docker-api", "[what a mount of Docker's socket gives the container](../docker-api.md#from-a-container)"),
     ("exec", "whether programs on the tmpfs may be executed"),
     ("gid", "the group of the tmpfs"),

@@ -133,11 +133,11 @@ pub(in crate::command) async fn up(daemon: &Connection, a: &Up) -> Result<ExitCo
     if is_refuted {
         rollback::go_back(&client, &stack, &accepted, &present, &choices, &answered, timeout).await;
     } else if !failures.is_empty() {
-        out::note("no service has gone back, so the stack may run parts of two releases");
+        out::note("no service was rolled back, so the stack may run parts of two releases");
     }
     if let Some((_, why)) = failures.iter_mut().find(|(_, why)| why.is_of_service) {
         packed.iter().flat_map(|it| &it.hints).for_each(|hint| why.failure.message += &format!("\n{hint}"));
-        why.failure.message += "\nmend the cause, and run 'shoal up' again";
+        why.failure.message += "\nfix the cause, and run 'shoal up' again";
         if !is_refuted && accepted.services.iter().any(|(_, now)| present.iter().any(|was| was.id == now.id)) {
             why.failure.message += &format!(", or return to the last good release with 'shoal stack rollback {stack}'");
         }

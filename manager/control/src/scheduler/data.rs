@@ -286,7 +286,7 @@ impl<'v> Data<'v> {
                 .then(|| format!("{} {}", if names.len() == 1 { one } else { several }, names.join(", ")))
         };
         let volumes = listed("volume", "volumes", &names).or_else(|| listed("directory", "directories", &directories));
-        let volumes = volumes.unwrap_or_else(|| "its volume without a name".to_owned());
+        let volumes = volumes.unwrap_or_else(|| "its anonymous volume".to_owned());
         let why = |(node, refusal): &(&Node, Refusal)| {
             clause(*refusal, Tally { nodes: 1, most_left: board.left(node, None) }, self.service)
         };

@@ -50,7 +50,7 @@ pub(super) fn by_flags(request: &mut pb::DeployStackRequest, a: &Up, claims: &[p
         request.renewed.extend((is_chosen && is_named && flags.renew_anon_volumes).then(|| spec.name.clone()));
     }
     if flags.renew_anon_volumes && request.renewed.is_empty() {
-        out::note("warning: -V renews nothing, because no host has reported a write to a volume without a name");
+        out::note("warning: -V renews nothing, because no host has reported a write to an anonymous volume");
     }
 }
 

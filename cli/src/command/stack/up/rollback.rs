@@ -104,11 +104,11 @@ pub(super) async fn go_back(
         match outcome {
             Ok(Step::Nothing) => {}
             Ok(Step::Follow | Step::Back(_)) if renewed.contains(name) => out::note(format!(
-                "warning: {name} has gone back to its previous version, but keeps the new volumes of -V; the old ones are in 'shoal volume ls'"
+                "warning: {name} was rolled back to its previous version, but keeps the new volumes of -V; the old ones are in 'shoal volume ls'"
             )),
-            Ok(Step::Follow | Step::Back(_)) => out::note(format!("{name} has gone back to its previous version")),
+            Ok(Step::Follow | Step::Back(_)) => out::note(format!("{name} was rolled back to its previous version")),
             Ok(Step::Stay(why)) => out::note(format!("{name} keeps its new version, because {why}")),
-            Err(failure) => out::note(format!("warning: {name} has not gone back: {}", failure.message)),
+            Err(failure) => out::note(format!("warning: {name} was not rolled back: {}", failure.message)),
         }
     });
     join_all(Vec::from_iter(each)).await;

@@ -39,9 +39,9 @@ pub(super) fn notices(services: &[pb::Service], mounts: &[pb::TaskMount]) -> imp
         specs(services).filter(is_kept).partition(Spec::has_interchangeable_replicas);
     let names = |specs: Vec<Spec>| specs.iter().map(|spec| spec.name.to_string()).collect();
     let preparation = "if that data may be lost, add `x-shoal-disposable: [PATH]`; 'shoal stack data' shows the paths";
-    let of_distinct = "what a task has written to a volume without a name is kept, so it waits for its host, updates \
+    let of_distinct = "what a task has written to an anonymous volume is kept, so it waits for its host, updates \
                        stop-first, and may need `x-shoal-keep: [PATH]` for its next image";
-    let of_several = "a replica with a database in a volume without a name keeps it, and waits for its host";
+    let of_several = "a replica with a database in an anonymous volume keeps it, and waits for its host";
     [Notice::new(names(distinct), of_distinct, preparation), Notice::new(names(several), of_several, preparation)]
         .into_iter()
         .flatten()
