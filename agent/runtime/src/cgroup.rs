@@ -1,5 +1,8 @@
 //! Finds the out-of-memory kills in a container's cgroup, and removes it, on v1 and v2.
 //! libcontainer creates the cgroup itself.
+//!
+//! Containers run outside the daemon's systemd unit. With cgroup v2 and systemd before 254, their cgroups inside it
+//! would block restarts of the daemon.
 
 mod devices;
 pub(crate) mod helper;

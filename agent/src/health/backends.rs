@@ -3,6 +3,8 @@
 //! While the managers take dead hosts out of use, the checks of [paths](super::Paths), [ports](super::Ports) and
 //! [sizes](super::Sizes) visit the peers in turn. Backends are probed only on a host where a check has got no answer, so they
 //! cost nothing at rest. Without managers, each endpoint is in doubt, and so is each host to which the routing mesh leads.
+//!
+//! The results stay on the host, because choosing a backend needs no verdict on who is at fault.
 
 use shoal_common::{
     NetworkId, NodeId, ServiceId, WorkloadId,

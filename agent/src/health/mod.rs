@@ -1,4 +1,7 @@
 //! What a host has found out about its own health. [`crate::probes`] keeps it up to date.
+//!
+//! What changes too often for the log travels with a heartbeat. Each manager keeps its hosts' last reports in memory,
+//! and `doctor` collects them from all managers.
 
 mod backends;
 mod drops;

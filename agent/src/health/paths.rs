@@ -1,4 +1,7 @@
 //! Chooses the network paths that a host probes, and decides when one counts as broken. It does no I/O.
+//!
+//! The paths form a ring, so the cost does not grow with the network. Only a lasting fault reaches the log, as a
+//! condition.
 
 use shoal_common::{
     NetworkId, NodeId, Vtep, WorkloadId,

@@ -3,6 +3,9 @@
 //! A probe leaves from the network namespace of one container, and the kernel answers it in another. So it takes the
 //! same path as real traffic, and needs no program in the image and no daemon on the other host. Probes use only
 //! sockets, so they leave nothing behind when this process ends.
+//!
+//! The daemon cannot send probes as VXLAN itself, because its host would drop them. Pings miss a network card that
+//! writes wrong checksums, so the check of a path has a TCP connection too.
 
 pub(crate) mod backends;
 pub(crate) mod capture;

@@ -1,4 +1,7 @@
 //! Notes which WireGuard packets pass the host's own links during a trace, and reads the keys of its tunnel.
+//!
+//! Outside the tunnel a probe cannot be recognised, so hosts report WireGuard's packets, whose session indexes match
+//! across NAT. The filter drops a session's data once it has seen it, so bulk traffic hides no other host.
 
 use nix::sys::socket::{LinkAddr, recvfrom};
 use shoal_kernel::NetNs;

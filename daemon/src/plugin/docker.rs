@@ -2,6 +2,9 @@
 //!
 //! Docker retries an unanswered call to a plugin for 15 s, which would block `docker stop` while the daemon is down. So
 //! the server is a process of its own. The daemon starts it, and a new daemon replaces it.
+//!
+//! Docker never names the container, and moves the link itself. So a guest whose link stays on the host for a minute is
+//! released.
 
 use axum::{
     Router,

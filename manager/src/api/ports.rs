@@ -1,4 +1,6 @@
 //! Asks the hosts about the ports of a deploy. The question also lets them try again the ports that they have yielded.
+//!
+//! So the signal to try again needs no log entry.
 
 use futures::{StreamExt as _, future::ready, stream};
 use shoal_common::{NodeId, user::Right};

@@ -1,4 +1,7 @@
 //! Routes, judged by real servers, real clients and nginx. The scripts of `edge/` deploy the projects of `tests/testdata/edge`.
+//!
+//! They put gunicorn, gRPC, Socket.IO and Chromium on both sides of routes. The slow test stalls 100,000 streams at a
+//! proxy with 256 MiB, and prints the peaks of its memory.
 
 use anyhow::{Context as _, ensure};
 use shoal_tests::{Lab, Shape, built, in_lab};

@@ -1,5 +1,7 @@
 //! The rules for the ports of bridges: a container sends only from its own addresses, and only to the neighbours that
 //! it may reach.
+//!
+//! Hairpin replies are recognised by their port, because tracking bridged frames would affect the whole host.
 
 use ipnet::IpNet;
 use shoal_common::{MacAddr, Name};

@@ -1,4 +1,7 @@
 //! The table of a network's sandbox: its VIPs and the published ports of its containers.
+//!
+//! A named map cannot hold a VIP's backends, because the rule that picks one contains their count. A task that reaches
+//! itself through its VIP is masqueraded, so that its reply passes the sandbox.
 
 use ipnet::IpNet;
 use std::{

@@ -2,6 +2,9 @@
 //! what happens after an exit, a hang and a lost host.
 //!
 //! The cases are in `tests/testdata/behaviour`, and the answers of the last release in its `behaviour.json`.
+//!
+//! Answers are read from processes, files and clients, and never from Shoal's own status. A task counts as gone if a
+//! control service has recovered twice since the fault.
 
 mod case;
 mod clusters;

@@ -1,4 +1,6 @@
 //! Reloads of the hosts' firewalls, under load: nothing leaves in clear, and a saved rule set can be loaded.
+//!
+//! `SHOAL_TEST_RELOADS` sets the number of reloads.
 
 use anyhow::ensure;
 use shoal_tests::{Lab, Shape, eventually, in_lab};

@@ -1,6 +1,7 @@
 """Uses the page of `shoal ui` in Chromium: `browser.py SHOAL LAB`.
 
 The lab has the managers m1, m2 and m3, each with the image `page`. This kills the daemon of its leader.
+`SHOAL_UI_ADDRESSES` sets the number of addresses of the network that the page opens.
 """
 
 import http.client

@@ -2,6 +2,8 @@
 //! crashes. The judges are Git, which checks out each release in a server's clone that gets the same writes, and `sqlite3`.
 //!
 //! `SHOAL_HISTORIES=FIRST..END` chooses the seeds.
+//!
+//! For many seeds, give it a `TMPDIR` in memory.
 
 use rand::{RngExt as _, SeedableRng as _, rngs::StdRng, seq::IndexedRandom as _};
 use std::{
