@@ -141,7 +141,9 @@ async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
     for server in all.values().filter(|server| server.needs_package) {
         server.clean().await;
     }
-    out::line(format!("{} hosts run this package. The feature level is {}.", all.len(), level?))?;
+    let level = level?;
+    out::line(format!("{} hosts run this package. The feature level is {level}.", all.len()))?;
+    notices::afterwards(Level(cluster.level()), Level(level)).into_iter().try_for_each(out::line)?;
     if down.is_empty() {
         return transport::await_switch(client).await;
     }
@@ -350,6 +352,7 @@ fn confirm(warning: &str, action: &str) -> Result<(), Failure> {
 fn words(check: &Check) -> Result<(), Failure> {
     let cells = check.nodes.iter().map(|host| {
         let state = match (host.problem.as_str(), host.newest) {
+            ("", true) if host.level < Level::KNOWN.0 => "older than this client".to_owned(),
             ("", true) => "newest version".to_owned(),
             ("", false) if host.hostname == check.next => "next".to_owned(),
             ("", false) => "older version".to_owned(),

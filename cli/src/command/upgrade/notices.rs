@@ -12,6 +12,7 @@ pub(super) mod unnamed;
 
 use serde::Serialize;
 use shoal_common::{
+    Level,
     health::HealthTest,
     label,
     service::{Mode, RestartCondition, RestartPolicy, UpdatePolicy},
@@ -20,7 +21,7 @@ use shoal_common::{
 };
 use shoal_flags::service::Spec;
 use shoal_proto::pb;
-use std::fmt;
+use std::{borrow::Borrow, fmt};
 
 /// How many subjects the text of a notice names. Its JSON has all.
 const SHOWN_SUBJECTS: usize = 20;
@@ -64,13 +65,14 @@ impl Notice {
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { subjects, change, preparation } = self;
-        let (shown, others) = subjects.split_at(subjects.len().min(SHOWN_SUBJECTS));
-        f.write_str(&shown.join(", "))?;
-        if !others.is_empty() {
-            write!(f, " and {} more", others.len())?;
-        }
-        write!(f, ": {change}; {preparation}")
+        write!(f, "{}: {change}; {preparation}", abridged(subjects))
     }
+}
+
+fn abridged(names: &[impl Borrow<str>]) -> String {
+    let (shown, others) = names.split_at(names.len().min(SHOWN_SUBJECTS));
+    let shown = shown.join(", ");
+    if others.is_empty() { shown } else { format!("{shown} and {} more", others.len()) }
 }
 
 pub(super) fn of_cluster(Answers { services, mounts, nodes, networks }: &Answers) -> Vec<Notice> {
@@ -80,7 +82,7 @@ pub(super) fn of_cluster(Answers { services, mounts, nodes, networks }: &Answers
     exposure::of_firewalls(services)
         .filter(|_| !nodes.is_empty())
         .into_iter()
-        .chain(of_transport(nodes))
+        .chain(of_transport(nodes, networks))
         .chain(exposure::notices(services))
         .chain(networks::notices(services, networks))
         .chain(unnamed::notices(services, mounts))
@@ -92,14 +94,28 @@ pub(super) fn of_cluster(Answers { services, mounts, nodes, networks }: &Answers
         .collect()
 }
 
-fn of_transport(nodes: &[pb::Node]) -> Option<Notice> {
+/// What is left to do once an upgrade has raised the level.
+pub(super) fn afterwards(before: Level, now: Level) -> Option<&'static str> {
+    (before < Level::V0_5 && now >= Level::V0_5).then_some(
+        "Your join tokens never expire, so run 'shoal join-token --rotate worker' and 'shoal join-token --rotate manager'.",
+    )
+}
+
+fn of_transport(nodes: &[pb::Node], networks: &[pb::Network]) -> Option<Notice> {
+    let asking = networks.iter().filter_map(|it| it.spec.as_ref()).filter(|it| it.encrypted == Some(true));
+    let asking = Vec::from_iter(asking.map(|it| it.name.as_str()));
+    let mut preparation = "to stay plain, run 'shoal cluster upgrade --encrypted=false' first".to_owned();
+    if !asking.is_empty() {
+        let names = abridged(&asking);
+        preparation += &format!(", and afterwards 'shoal network update --encrypted=false NAME' for {names}");
+    }
     let is_plain = nodes.iter().any(|node| node.labels.get(ENCRYPTED_LABEL).is_some_and(|value| value == "false"));
     let hosts = nodes.iter().filter(|_| !is_plain).filter_map(|node| Some(node.description.as_ref()?.hostname.clone()));
     Notice::new(
         hosts.collect(),
         "after the last host, all overlays and published ports between them take WireGuard at the data path port, which \
          pauses that traffic for up to 6 s, lowers the MTU by 60 (80 over IPv6) and costs CPU in bulk transfers",
-        "to stay plain, run 'shoal cluster upgrade --encrypted=false' first",
+        &preparation,
     )
 }
 
@@ -269,6 +285,10 @@ mod tests {
         let mut node = pb::Node { description, ..Default::default() };
         let of = |node: &pb::Node| of_cluster(&Answers { nodes: vec![node.clone()], ..Answers::default() });
         assert_advises(&of(&node), &["'shoal cluster upgrade --encrypted=false'"], "without the label");
+        let spec = pb::NetworkSpec { name: "shop_default".to_owned(), encrypted: Some(true), ..Default::default() };
+        let networks = vec![pb::Network { spec: Some(spec), ..Default::default() }];
+        let answers = Answers { nodes: vec![node.clone()], networks, ..Answers::default() };
+        assert_advises(&of_cluster(&answers), &["--encrypted=false NAME' for shop_default"], "with such a network");
         node.labels.insert(ENCRYPTED_LABEL.to_owned(), "false".to_owned());
         assert_advises(&of(&node), &[], "with the label");
     }
