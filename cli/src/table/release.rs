@@ -25,7 +25,8 @@ impl Cells {
         let mut what = changes(of);
         let more = what.drain(what.len().min(CHANGES_SHOWN)..).count() as u64 + of.more_changes;
         what.extend((more > 0).then(|| format!("and {more} more")));
-        let back = if of.restores == 0 { String::new() } else { format!("back to {}: ", of.restores) };
+        let colon = if what.is_empty() { "" } else { ": " };
+        let back = if of.restores == 0 { String::new() } else { format!("back to {}{colon}", of.restores) };
         Self {
             release: of.number.to_string(),
             time: ago(of.at_ms, now_ms),
