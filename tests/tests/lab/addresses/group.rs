@@ -82,7 +82,8 @@ fn containers_see_what_they_see_under_compose_and_nothing_leaves_beside_a_vpn() 
 
         let compose = |line: &str| sh(lab, "m1", &format!("cd {DATA} && {line}"));
         compose("shoal compose up later")?;
-        compose("shoal compose exec -T vpn kill 1")?;
+        // The container may take the command with it.
+        compose("{ shoal compose exec -T vpn kill 1 || [ $? = 137 ]; }")?;
         eventually("the VPN has started again", SETTLE_TIMEOUT, || {
             compose("shoal compose exec -T vpn sh -c '[ $(cut -d\\  -f22 /proc/1/stat) -gt 0 ]; wg show vpn0'")
         })?;
