@@ -1,4 +1,7 @@
 //! The images that the managers keep. The state has their digests, and the managers' disks have their bytes.
+//!
+//! Each row also lists the managers that have the whole image. So `doctor`, and the refusal to demote its last holder,
+//! need only the state.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};

@@ -1,4 +1,6 @@
 //! Decides which upload each writable copy has. A deploy, a rollback and a one-off command do that, and no task's start does.
+//!
+//! A label of the volume's mount (`SENT_FILES`) names the upload, so that an edit of the files updates the service.
 
 use shoal_common::{
     Name, NodeId, ServiceId, TaskId,
