@@ -66,13 +66,19 @@ pub(crate) fn of(site: &Site, own: &Route, path: &str) -> Result<Vec<Arc<Guard>>
     Ok(others.chain([own]).flat_map(|route| &route.guards).cloned().collect())
 }
 
-/// Removes the password of a route above `own`, because a browser repeats it at every path below that route (RFC 7617 §2.2).
-/// The logins of other users may be the task's own, and pass.
+/// Removes the password of another route of the site. A browser repeats it below that route, and after a login at `/admin`
+/// without a slash even at `/` (RFC 7617 §2.2). Any other login may be the task's own, and passes.
 pub(crate) fn hide_password_from(shared: &Shared, site: &Site, own: &Route, headers: &mut HeaderMap) {
-    let Some((user, _)) = credentials(headers) else { return };
-    let above = site.routes.iter().filter(|other| other.path != own.path && is_below(own.path.as_bytes(), &other.path));
-    let mut files = above.flat_map(|route| &route.guards).flat_map(|guard| &guard.auth);
-    if files.any(|secret| shared.files.users(secret).is_none_or(|users| users.has(&user))) {
+    let Some((user, password)) = credentials(headers) else { return };
+    let is_of = |other: &Route| {
+        let is_above = is_below(own.path.as_bytes(), &other.path);
+        other.guards.iter().flat_map(|guard| &guard.auth).any(|secret| match shared.files.users(secret) {
+            Some(users) if is_above => users.has(&user),
+            Some(users) => users.remembers(&user, &password),
+            None => is_above,
+        })
+    };
+    if site.routes.iter().any(is_of) {
         headers.remove(AUTHORIZATION);
     }
 }

@@ -49,6 +49,11 @@ impl Users {
     pub(crate) fn has(&self, user: &str) -> bool {
         self.hashes.contains_key(user)
     }
+
+    /// Whether this proxy has accepted that password from the user. It computes no slow hash.
+    pub(crate) fn remembers(&self, user: &str, password: &[u8]) -> bool {
+        self.hashes.get(user).is_some_and(|hash| self.known.lock().get(user) == Some(&digest(hash, password)))
+    }
 }
 
 impl std::fmt::Debug for Users {
@@ -88,9 +93,7 @@ impl Checker {
         // An unknown user takes as long as a known one.
         let own = users.hashes.get(&user);
         let hash = own.or(users.hashes.values().next()).ok_or(WRONG)?;
-        let mut digest = Context::new(&SHA256);
-        [hash.text.as_bytes(), &password].into_iter().for_each(|part| digest.update(part));
-        let digest = digest.finish().as_ref().to_vec();
+        let digest = digest(hash, &password);
         let is_known = || users.known.lock().get(&user) == Some(&digest);
         let checked = async {
             let of_client = Arc::clone(&self.queues[self.hasher.hash_one(client) as usize % QUEUES]).lock_owned().await;
@@ -110,6 +113,12 @@ impl Checker {
         };
         if is_known() { Ok(()) } else { timeout(WAIT_TIMEOUT, checked).await.unwrap_or(Err(BUSY)) }
     }
+}
+
+fn digest(hash: &Hash, password: &[u8]) -> Vec<u8> {
+    let mut digest = Context::new(&SHA256);
+    [hash.text.as_bytes(), password].into_iter().for_each(|part| digest.update(part));
+    digest.finish().as_ref().to_vec()
 }
 
 /// After a wrong password the thread rests for as long as that took, so guesses get half a core at most.

@@ -50,14 +50,18 @@ async fn only_a_right_password_reaches_the_route_or_its_canary() {
 }
 
 #[tokio::test]
-async fn an_open_route_gets_no_password_of_a_route_above_it() {
+async fn an_open_route_gets_no_password_of_another_route() {
     let (front, task) = (Front::start(false), [Task::echo("web").await]);
     let routes = ["shop.test:80", "host=shop.test,path=/admin,port=80,auth=users", "shop.test/admin/hook:80"];
     front.route(&routes.map(|route| (route, &task[..])), Config::default());
     front.proxy.set_files(&[file(FileKind::Secret, "users", USERS)]);
-    for (path, both, arrives) in
-        [("/admin/hook/x", "uB:sésame", false), ("/admin/hook/x", "hook:own", true), ("/x", "uB:own", true)]
-    {
+    for (path, both, arrives) in [
+        ("/admin/hook/x", "uB:sésame", false),
+        ("/admin/hook/x", "hook:own", true),
+        ("/admin", "uB:sésame", false),
+        ("/x", "uB:sésame", false),
+        ("/x", "uB:own", true),
+    ] {
         let answer = front.fetch(NAME, &login(both).replace("GET /", &format!("GET {path}"))).await;
         assert!(answer.contains("web GET") && answer.contains("authorization") == arrives, "{path} {both}: {answer}");
     }
