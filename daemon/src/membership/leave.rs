@@ -4,7 +4,7 @@
 //! and networks. If no manager answers, it leaves anyway.
 
 use shoal_agent::{Agent, Host};
-use shoal_common::node::Role;
+use shoal_common::{container::Wanted, node::Role};
 use shoal_manager::Manager;
 use shoal_rt::{Credentials, durable, not_a_manager};
 use std::time::Duration;
@@ -100,7 +100,8 @@ impl Cluster {
         if !force {
             self.host().check_unclaimed().map_err(Status::failed_precondition)?;
             if let Some(loss) = deleted_containers(agent) {
-                let remedy = "copy what you need, and remove them with 'shoal rm --force NAME'; or leave with --force";
+                let remedy = "copy what you need, and remove them with 'shoal rm --force NAME'; or leave with --force, which also \
+                              fails running jobs";
                 return Err(Status::failed_precondition(format!("{loss}; {remedy}")));
             }
         }
@@ -177,7 +178,8 @@ const KEPT: &str = "A leave sets them aside, and the other hosts are left withou
 /// Names the standalone containers. Unlike tasks, they start nowhere else.
 fn deleted_containers(agent: &Agent) -> Option<String> {
     let listed = agent.containers()?.containers;
-    let names = Vec::from_iter(listed.into_iter().filter(|it| it.service == 0).filter_map(|it| Some(it.spec?.name)));
+    let standalone = listed.into_iter().filter(|it| it.service == 0 && it.wanted.parse() != Ok(Wanted::Removed));
+    let names = Vec::from_iter(standalone.filter_map(|it| Some(it.spec?.name)));
     let (named, others) = names.split_at(names.len().min(MAX_NAMED));
     let more = if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
     (!named.is_empty()).then(|| {
