@@ -88,7 +88,8 @@ impl State {
         let (Reply::Stack(changes), true) = (reply, self.level >= migration::LISTS_RELEASES) else { return };
         let mut changes = Vec::from_iter(changes.iter().filter(|it| !matches!(it.did, Did::Kept | Did::Left)).cloned());
         // After `up` has rolled its services back, a rollback changes none. Unlisted, it would make the failed release look good.
-        let is_undone = restored.is_some() && self.level >= Level::V0_5 && before.deploy_has_failed(name);
+        let [old, new] = [before, &*self].map(|state| state.deploys.get(name).map(|it| &it.present.spec));
+        let is_undone = restored.is_some() && self.level >= Level::V0_5 && before.deploy_has_failed(name) && old != new;
         let is_release = !changes.is_empty() || is_undone;
         let Some(Deploys { present, releases, .. }) = self.deploys.get_mut(name).filter(|_| is_release) else {
             return;
