@@ -53,7 +53,8 @@ async fn only_a_right_password_reaches_the_route_or_its_canary() {
 async fn an_open_route_gets_no_password_of_another_route() {
     let (front, task) = (Front::start(false), [Task::echo("web").await]);
     let routes = ["shop.test:80", "host=shop.test,path=/admin,port=80,auth=users", "shop.test/admin/hook:80"];
-    front.route(&routes.map(|route| (route, &task[..])), Config::default());
+    let config = Config { trusted: ["127.0.0.0/8".parse().unwrap()].into(), ..Config::default() };
+    front.route(&routes.map(|route| (route, &task[..])), config);
     front.proxy.set_files(&[file(FileKind::Secret, "users", USERS)]);
     for (path, both, arrives) in [
         ("/admin/hook/x", "uB:sésame", false),
