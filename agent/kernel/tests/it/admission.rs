@@ -124,7 +124,7 @@ async fn output_rules_for_some_users_are_named_exactly_if_they_close_a_port() {
 
 #[tokio::test]
 async fn each_table_of_iptables_that_can_refuse_a_client_counts() {
-    let [a, _] = Host::pair();
+    let [a, _peer] = Host::pair();
     let inlets = a.kernel.inlets().await.unwrap();
     let rules = "iptables-legacy -t mangle -A INPUT -p udp --dport 53 -j DROP
         iptables-nft -A INPUT -p udp --sport 67 --dport 68 -j ACCEPT; iptables-nft -P INPUT DROP";
