@@ -56,6 +56,7 @@ missing_for_short() {
     have git || echo git
     have xz || echo xz-utils
     have sqlite3 || echo sqlite3
+    compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1' >/dev/null || echo libfaketime
 }
 
 missing_for_test() {

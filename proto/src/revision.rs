@@ -281,6 +281,7 @@ mod tests {
                 "bc1714e" => 2,
                 "580a2f8" => 3,
                 "8fdda33" | "0aa9f90" => 4,
+                "220abb1" => 5,
                 _ => panic!("add the revision that release {release} sends"),
             };
             let api = std::fs::read_to_string(entry.path().join("api.txt")).unwrap();

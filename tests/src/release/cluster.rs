@@ -1,12 +1,18 @@
 //! A cluster with an object of each kind, made by the program of a release, and what that program shows of it.
 
-use std::{collections::BTreeMap, fs, path::Path, process::Command, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::Path,
+    process::Command,
+    time::{Duration, SystemTime},
+};
 
 use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use shoal_proto::pb;
 
-use super::surface::REMOVED;
+use super::{clock, surface::REMOVED};
 use crate::{Lab, Output, Shape, control, eventually};
 
 pub const RECORDED: Shape = Shape { managers: 1, workers: 1 };
@@ -62,6 +68,14 @@ const LEVEL_8: &[&str] = &[
     "network update --label-add tier=back pinned",
     "service create --name pinned --endpoint-mode dnsrr --network name=pinned,ip=10.9.0.52 --update-monitor 0s \
      --stop-grace-period 1s tiny /busybox sleep 1d",
+];
+
+/// What the releases with feature level 9 can make too.
+const LEVEL_9: &[&str] = &[
+    "network create -d overlay --subnet 10.8.0.0/24 --host-add outside=192.0.2.10 grown",
+    "service create --name marked --endpoint-mode dnsrr --network name=grown,mac-address=02:00:00:00:00:52 \
+     --update-monitor 0s --stop-grace-period 1s tiny /busybox sleep 1d",
+    "network update --subnet 10.8.0.0/23 grown",
 ];
 
 /// A project with a writable copy of a directory, and a service whose output outlasts its stop.
@@ -139,6 +153,8 @@ const SHOWN: &[(&str, &[&str])] = &[
     ("stack history copied", &["/Number"]),
     ("network inspect pinned", &["/Id", "/Labels"]),
     ("service inspect pinned", &["/ID", "/Spec"]),
+    ("network inspect grown", &["/Id", "/IPAM/Config"]),
+    ("service inspect marked", &["/ID", "/Spec"]),
 ];
 
 /// By command. It lacks the commands that the release did not have.
@@ -158,6 +174,10 @@ impl User<'_> {
 
     fn knows(self, command: &str) -> anyhow::Result<bool> {
         Ok(self.run("m1", &format!("{command} --help"))?.status.success())
+    }
+
+    fn has_level_9(self) -> anyhow::Result<bool> {
+        Ok(self.run("m1", "network update --help")?.stdout.contains("--host-add"))
     }
 
     /// Creates the objects. `files`: a directory for the image and the stack.
@@ -191,6 +211,9 @@ impl User<'_> {
         if self.knows("ipam pools")? {
             LEVEL_8.iter().try_for_each(|line| self.run("m1", line)?.success().map(drop))?;
         }
+        if self.has_level_9()? {
+            LEVEL_9.iter().try_for_each(|line| self.run("m1", line)?.success().map(drop))?;
+        }
         Ok(())
     }
 
@@ -210,6 +233,9 @@ impl User<'_> {
         }
         if !self.knows("ipam pools")? {
             unknown.push("pinned");
+        }
+        if !self.has_level_9()? {
+            unknown.extend(["grown", "marked"]);
         }
         let known = SHOWN.iter().filter(|(line, _)| !unknown.iter().any(|word| line.contains(word)));
         known.map(|(line, _)| Ok(((*line).to_owned(), self.json(line)?))).collect()
@@ -256,6 +282,14 @@ impl User<'_> {
             eventually("a service has its fixed address", SETTLE_TIMEOUT, || {
                 let addresses = self.run("m1", "exec pinned.1 /busybox ip address")?.success()?;
                 ensure!(addresses.contains("10.9.0.52/"), "{addresses}");
+                Ok(())
+            })?;
+        }
+        if before.contains_key("service inspect marked") {
+            eventually("a service has its MAC address, and resolves its network's name", SETTLE_TIMEOUT, || {
+                let links = self.run("m1", "exec marked.1 /busybox ip address")?.success()?;
+                let answer = self.run("m1", "exec marked.1 /busybox nslookup -type=a outside")?.stdout;
+                ensure!(links.contains("02:00:00:00:00:52") && answer.contains("192.0.2.10"), "{links}{answer}");
                 Ok(())
             })?;
         }
@@ -340,7 +374,9 @@ pub(super) fn record(program: &Path, dir: &Path) -> anyhow::Result<()> {
     let (user, out) = (User { lab: &lab, program }, dir.display());
     user.furnish(files.path())?;
     // The same objects as in the snapshot that follows, so that a test can compare the two.
-    tar(lab.data("m1")?, &["-cJf", &format!("{out}/early-log.tar.xz"), "raft"])?;
+    eventually("the log rests while it is packed", SETTLE_TIMEOUT, || {
+        tar(lab.data("m1")?, &["-cJf", &format!("{out}/early-log.tar.xz"), "raft"])
+    })?;
     fill_log(&lab)?;
     user.run("m1", "run -d --name late --network blue tiny /busybox sleep 1d")?.success()?;
     fs::write(dir.join("outputs.json"), serde_json::to_string_pretty(&user.outputs()?)? + "\n")?;
@@ -369,17 +405,22 @@ fn fill_log(lab: &Lab) -> anyhow::Result<()> {
     })
 }
 
-/// Gives the hosts of a lab without a cluster the recorded data directories. Returns what the release has shown.
-pub fn load(lab: &Lab, dir: &Path) -> anyhow::Result<Outputs> {
+/// Gives the hosts of a lab without a cluster the recorded data directories, and starts `program` there with the clock at
+/// the end of the record. Returns what the release has shown.
+pub fn load(lab: &Lab, dir: &Path, program: &Path) -> anyhow::Result<Outputs> {
+    let mut recorded = SystemTime::UNIX_EPOCH;
     lab.lab(["power-off", "m1", "w1"])?.success()?;
     for host in lab.hosts() {
         let data = lab.data(host)?;
         fs::remove_dir_all(data)?;
         fs::create_dir(data)?;
         tar(data, &["-xpf", &format!("{}/{host}.tar.xz", dir.display())])?;
+        recorded = recorded.max(clock::last_change(data)?);
         replace_program(data, "/bin/busybox")?;
     }
-    lab.lab(["start", "m1", "w1"])?.success()?;
+    let daemon = lab.dir("m1")?.join("shoal-in-the-past");
+    clock::write_wrapper(&daemon, program, recorded)?;
+    lab.lab(["start".as_ref(), "--daemon".as_ref(), daemon.as_os_str(), "m1".as_ref(), "w1".as_ref()])?.success()?;
     Ok(serde_json::from_slice(&fs::read(dir.join("outputs.json"))?)?)
 }
 

@@ -5,6 +5,7 @@
 //! never change. `tests/tests/upgrade` compares this build with them.
 
 pub mod behaviour;
+mod clock;
 pub mod cluster;
 pub mod surface;
 
@@ -12,8 +13,8 @@ use std::{collections::BTreeSet, fs, path::Path};
 
 use anyhow::ensure;
 
-/// The folder of the last release, 0.4, which is the only one that may share a cluster with this build.
-pub const LAST_RELEASE: &str = "0aa9f90";
+/// The folder of the last release, 0.5, which is the only one that may share a cluster with this build.
+pub const LAST_RELEASE: &str = "220abb1";
 
 /// Records the release with this program and these sources in a new directory.
 pub fn record(program: &Path, sources: &Path, dir: &Path) -> anyhow::Result<()> {

@@ -65,7 +65,7 @@ fn the_hosts_of_each_release_start_with_every_object_and_show_every_field() -> a
     for release in releases()? {
         in_lab_without_cluster(cluster::RECORDED, |lab| {
             let user = User { lab, program: &built()? };
-            user.finds(&cluster::load(lab, &release)?)?;
+            user.finds(&cluster::load(lab, &release, user.program)?)?;
             let plan = release.join("plan");
             if plan.exists() {
                 let file = "exec shop_db.1 /busybox cat /run/secrets/key";

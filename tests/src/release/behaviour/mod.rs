@@ -27,15 +27,7 @@ const FILE: &str = "behaviour.json";
 
 /// The answers that this release changes on purpose: the case, the step, and the new answer. Each has its step under "Before
 /// you upgrade" in the changelog. The next release empties this.
-const CHANGED: &[(&str, &str, &str)] = &[
-    ("cache-service", "lost tasks cache", "none"),
-    ("cache-service", "lost where cache", "none"),
-    ("cache-stack", "recovered read cache /data/starts", "started started"),
-    ("cache-stack", "lost tasks cache", "none"),
-    ("cache-stack", "lost where cache", "none"),
-    ("cache-untouched", "recovered read cache /data/starts", "started started"),
-    ("cache-untouched", "lost tasks cache", "none"),
-];
+const CHANGED: &[(&str, &str, &str)] = &[];
 
 /// By case, a line `STEP => ANSWER` for each step.
 type Record = BTreeMap<String, Vec<String>>;
