@@ -7,8 +7,9 @@ profile shoal-default flags=(attach_disconnected, mediate_deleted) {
   network,
   unix,
 
-  # seccomp refuses the kernel's crypto API too, but it cannot see the arguments of socketcall.
+  # seccomp refuses the kernel's crypto API and the hypervisor's sockets too, but it cannot see the arguments of socketcall.
   deny network alg,
+  deny network vsock,
 
   # Even with CAP_SYS_ADMIN: a new mount of /proc or /sys would escape the paths below.
   deny mount,

@@ -1,13 +1,16 @@
 //! The system calls that a container may make: an allow list, equivalent to Docker's default profile
-//! (github.com/moby/profiles, June 2026). All other calls are refused. So a call that a later kernel adds stays closed
+//! (github.com/moby/profiles, December 2026). All other calls are refused. So a call that a later kernel adds stays closed
 //! until somebody has reviewed it.
 //!
 //! A refused call that is listed in this file returns EPERM, as with Docker. Any other returns ENOSYS, as runc does for
 //! calls newer than its profile: on ENOSYS, C libraries try an older call; on EPERM, they give up.
 //!
-//! Known limits: on 32-bit x86, `socketcall` is allowed, as by Docker. A filter cannot see its arguments, so `AF_VSOCK` is
-//! reachable through it, and only the AppArmor profile refuses `AF_ALG` there. `personality` with other values returns ENOSYS
-//! here. So does a call that this host's libseccomp does not know (`mseal` before 2.6).
+//! A rule names the values that it allows, and has no range. The filter compares all 64 bits of an argument, of which the
+//! kernel may read only 32, so a range without an upper end would also allow every refused value.
+//!
+//! Known limits: on 32-bit x86, `socketcall` is allowed, as by Docker. A filter cannot see its arguments, so only the AppArmor
+//! profile refuses `AF_ALG` and `AF_VSOCK` there. `personality` and `socketpair` with other values return ENOSYS here, as does
+//! `socket` with an unknown family. So does a call that this host's libseccomp does not know (`mseal` before 2.6).
 
 use libseccomp::{ScmpAction, ScmpArch, ScmpArgCompare, ScmpCompareOp};
 use nix::libc::{ENOSYS, EPERM};
@@ -45,7 +48,7 @@ const ALLOWED: &str = "\
     setfsgid32 setfsuid setfsuid32 setgid setgid32 setgroups setgroups32 setitimer setpgid setpriority setregid \
     setregid32 setresgid setresgid32 setresuid setresuid32 setreuid setreuid32 setrlimit setsid setsockopt setuid \
     setuid32 setxattr setxattrat shmat shmctl shmdt shmget shutdown sigaltstack signalfd signalfd4 sigprocmask \
-    sigreturn socketcall socketpair splice stat stat64 statfs statfs64 statmount statx symlink symlinkat sync \
+    sigreturn socketcall splice stat stat64 statfs statfs64 statmount statx symlink symlinkat sync \
     sync_file_range syncfs sysinfo tee tgkill time timer_create timer_delete timer_getoverrun timer_gettime \
     timer_gettime64 timer_settime timer_settime64 timerfd_create timerfd_gettime timerfd_gettime64 timerfd_settime \
     timerfd_settime64 times tkill truncate truncate64 ugetrlimit umask uname unlink unlinkat uretprobe utime \
@@ -141,10 +144,20 @@ const MACHINE: Machine = if cfg!(target_arch = "x86_64") {
 const CLONE_NAMESPACES: [u64; 7] =
     [0x0002_0000, 0x0200_0000, 0x0400_0000, 0x0800_0000, 0x1000_0000, 0x2000_0000, 0x4000_0000];
 
+/// The address families of linux/socket.h that `socket` may open.
+const FAMILIES: [u64; 31] = [
+    1, 2, 7, 8, 9, 10, 13, 14, 15, 16, 17, 18, 21, 22, 24, 26, 27, 28, 29, 30, 31, 32, 33, 35, 36, 39, 41, 42, 43, 44,
+    45,
+];
+/// The families that newer kernels have removed: AX.25, IPX, AppleTalk, NET/ROM, ROSE, DECnet, Econet, ATM SVC, IrDA, WANPIPE,
+/// ISDN and CAIF.
+const OBSOLETE_FAMILIES: [u64; 12] = [3, 4, 5, 6, 11, 12, 19, 20, 23, 25, 34, 37];
 /// `AF_ALG` is the kernel's crypto API: a large attack surface that no server needs.
 const AF_ALG: u64 = 38;
-/// `AF_VSOCK` reaches the hypervisor and bypasses all network rules. The only family between these two is 39.
+/// `AF_VSOCK` reaches the hypervisor and bypasses all network rules.
 const AF_VSOCK: u64 = 40;
+/// `AF_UNIX` and `AF_TIPC`. No other family has pairs.
+const PAIR_FAMILIES: [u64; 2] = [1, 30];
 
 /// The allowed arguments of `personality`: Linux, `UNAME26`, each also for 32-bit programs, and the query of the
 /// current value.
@@ -174,12 +187,13 @@ pub(crate) fn profile(capabilities: &[impl AsRef<str>]) -> Profile {
     let (more, refused): (Vec<&str>, Vec<&str>) = words(REFUSED).partition(|call| granted(call));
     let allowed = words(ALLOWED).chain(MACHINE.allowed.iter().copied()).chain(more).collect();
     let mut rules = vec![allow(allowed, None), refuse(refused, EPERM, None)];
-    for (op, family) in
-        [(ScmpCompareOp::Less, AF_ALG), (ScmpCompareOp::Equal, AF_ALG + 1), (ScmpCompareOp::Greater, AF_VSOCK)]
-    {
-        rules.push(allow(vec!["socket"], Some(argument(op, family))));
+    for family in FAMILIES {
+        rules.push(allow(vec!["socket"], Some(argument(ScmpCompareOp::Equal, family))));
     }
-    for family in [AF_ALG, AF_VSOCK] {
+    for family in PAIR_FAMILIES {
+        rules.push(allow(vec!["socketpair"], Some(argument(ScmpCompareOp::Equal, family))));
+    }
+    for family in OBSOLETE_FAMILIES.into_iter().chain([AF_ALG, AF_VSOCK]) {
         rules.push(refuse(vec!["socket"], EPERM, Some(argument(ScmpCompareOp::Equal, family))));
     }
     let personality = |persona| allow(vec!["personality"], Some(argument(ScmpCompareOp::Equal, persona)));
@@ -236,6 +250,13 @@ mod tests {
         assert!(words(ALLOWED).chain(MACHINE.allowed.iter().copied()).all(|call| !refused.contains(call)));
         let known = |call: &&str| refused.contains(call) || ["clone", "clone3"].contains(call);
         assert!(GRANTED.iter().flat_map(|(_, calls)| *calls).all(known));
+    }
+
+    #[test]
+    fn each_address_family_is_either_allowed_or_refused() {
+        let mut all = [&FAMILIES[..], &OBSOLETE_FAMILIES, &[AF_ALG, AF_VSOCK]].concat();
+        all.sort_unstable();
+        assert_eq!(all, Vec::from_iter(1..=45));
     }
 
     #[test]

@@ -173,7 +173,9 @@ const PROBE: &str = r#"
     call("landlock_create_ruleset", 444, 0, 0, 1); call("seccomp", 317, 9, 0, 0);
     call("ptrace", 101, 99, 0, 0, 0); call("chroot", 161, "/"); call("personality", 135, 0xffffffff); call("arch_prctl", 158, 0, 0);
     call("inet", 41, 2, 1, 0); call("unix", 41, 1, 1, 0); call("netlink", 41, 16, 3, 0); spawn("clone", 17);
-    call("alg", 41, 38, 5, 0); call("vsock", 41, 40, 1, 0); spawn("clone_newns", 0x00020011);
+    call("alg", 41, 38, 5, 0); call("vsock", 41, 40, 1, 0); call("appletalk", 41, 5, 2, 0);
+    call("inet_high", 41, 2 + (1 << 32), 1, 0); call("alg_high", 41, 38 + (1 << 32), 5, 0);
+    call("vsock_high", 41, 40 + (1 << 32), 1, 0); call("inet_pair", 53, 2, 1, 0, 0); spawn("clone_newns", 0x00020011);
     spawn("clone_newuser", 0x10000011); call("clone3", 435, 0, 0); call("unshare", 272, 0x10000000);
     call("mount", 165, 0, 0, 0, 0, 0); call("setns", 308, -1, 0); call("bpf", 321, 0, 0, 0); call("keyctl", 250, 0, 0, 0);
     call("add_key", 248, 0, 0, 0, 0, 0); call("io_uring_setup", 425, 1, 0); call("userfaultfd", 323, 0);
@@ -230,7 +232,8 @@ async fn docker_allows_the_same_system_calls() {
     assert_eq!(inside[..outside.len()], outside[..], "what Docker allows is allowed");
     assert_eq!(outside.iter().map(|(name, _)| name.as_str()).collect::<BTreeSet<_>>(), allowed);
     for (name, errno) in &inside[outside.len()..] {
-        let expected = if ["clone3", "personality_other", "newest"].contains(&name.as_str()) { ENOSYS } else { EPERM };
+        let unlisted = ["clone3", "personality_other", "newest", "inet_high", "alg_high", "vsock_high", "inet_pair"];
+        let expected = if unlisted.contains(&name.as_str()) { ENOSYS } else { EPERM };
         assert_eq!((name, *errno), (name, expected));
     }
     assert_eq!(inside.last().map(|(name, _)| name.as_str()), Some("newest"), "all were asked");
