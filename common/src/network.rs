@@ -18,6 +18,16 @@ pub const TRANSIT6: Ipv6Addr = Ipv6Addr::new(0xfd73, 0x686f, 0x616c, 0, 0, 0, 0,
 pub const TRANSIT_POOLS: [IpNet; 2] =
     [IpNet::V4(Ipv4Net::new_assert(TRANSIT4, 4)), IpNet::V6(Ipv6Net::new_assert(TRANSIT6, 48))];
 
+/// Where clouds serve a host's credentials: IPv4's link-local block, and what AWS, Google, Oracle and Scaleway use in its
+/// place for IPv6.
+pub const METADATA_BLOCKS: [IpNet; 5] = [
+    IpNet::V4(Ipv4Net::new_assert(Ipv4Addr::new(169, 254, 0, 0), 16)),
+    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfd00, 0xec2, 0, 0, 0, 0, 0, 0), 32)),
+    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfd20, 0xce, 0, 0, 0, 0, 0, 0x254), 128)),
+    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfd00, 0xc1, 0, 0, 0, 0, 0xa9fe, 0xa9fe), 128)),
+    IpNet::V6(Ipv6Net::new_assert(Ipv6Addr::new(0xfd00, 0x42, 0, 0, 0, 0, 0, 0x42), 128)),
+];
+
 /// How a network is realised on a host.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Driver {

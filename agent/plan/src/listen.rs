@@ -58,4 +58,5 @@ impl fmt::Display for Listener {
 /// The traffic class of the connections that a listener opens for a client on another machine.
 pub const PROXIED_CLASS: u16 = 0x7369;
 /// The source that such connections get. With an address of the host, any client would pass for a private one.
-pub const PROXIED_SOURCE: Ipv4Addr = Ipv4Addr::new(247, 255, 255, 254);
+/// Libraries call this one global, unlike 240.0.0.0/4, and nobody owns it: RFC 7526 has retired its block.
+pub const PROXIED_SOURCE: Ipv4Addr = Ipv4Addr::new(192, 88, 99, 254);

@@ -69,6 +69,26 @@ fn ports_of_services_on_three_hosts() -> anyhow::Result<()> {
     )
 }
 
+/// w1 has a task of `web`, on the network `blue`.
+fn only_a_program_of_the_host_comes_from_the_gateway(lab: &Lab) -> anyhow::Result<()> {
+    let blue = lab.shoal("m1", ["network", "inspect", "blue"])?.success()?;
+    let is_gateway = |client: &str| blue.contains(&format!(r#""Gateway": "{client}""#));
+    for own in ["127.0.0.1", "[::1]"] {
+        let client = ask(lab, "w1", &format!("http://{own}:8080/cgi-bin/client"))?;
+        ensure!(is_gateway(&client), "{own} is seen as {client}: {blue}");
+    }
+    // A program of w1 passes this connection on, for another machine.
+    let listed = lab.exec("w1", "ip -6 -brief address show eth0 scope link".split(' '))?.success()?;
+    let link_local = listed.split([' ', '/']).find(|word| word.starts_with("fe80:")).context("a link-local address")?;
+    let client = ask(lab, "m1", &format!("http://[{link_local}%25eth0]:8080/cgi-bin/client"))?;
+    ensure!(!is_gateway(&client), "a neighbour of the host is seen as the gateway {client}");
+    lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", "strangers"])?.success()?;
+    let fetch = "run --rm --network strangers page wget -qO- http://172.31.0.101:8080/cgi-bin/client";
+    let client = lab.shoal("w1", fetch.split(' '))?.success()?;
+    ensure!(client.contains("240."), "a container of another network is seen as {client}");
+    Ok(())
+}
+
 fn a_services_port_answers_on_every_host_and_local_tasks_see_the_client(lab: &Lab) -> anyhow::Result<()> {
     lab.import("page")?;
     lab.shoal("m1", ["network", "create", "-d", "overlay", "--ipv6", "blue"])?.success()?;
@@ -97,6 +117,7 @@ fn a_services_port_answers_on_every_host_and_local_tasks_see_the_client(lab: &La
         ask(lab, host, "http://127.0.0.1:8080/")?;
         ask(lab, host, "http://[::1]:8080/")?;
     }
+    only_a_program_of_the_host_comes_from_the_gateway(lab)?;
     // From a container, by its host's address.
     lab.shoal("m1", ["run", "-d", "--name", "by-hand", "page", "idle"])?.success()?;
     let fetched = lab.shoal("m1", ["exec", "by-hand", "wget", "-qO-", "http://172.31.0.11:8080/"])?.success()?;

@@ -96,6 +96,7 @@ fn every_host_serves_a_route_with_one_certificate_and_no_change_loses_a_request(
         with_a_ca(site).context("with a CA")?;
         with_a_secret_and_a_canary(site).context("secrets and canaries")?;
         only_proxies_reach_the_ports_of_tasks(site).context("the ports of tasks")?;
+        a_stranger_at_a_routed_port_is_not_the_gateway(site).context("a port that is published too")?;
         during_changes(site).context("changes")?;
         without_routes(site).context("the end")
     })
@@ -207,6 +208,15 @@ fn only_proxies_reach_the_ports_of_tasks(site: &Site<'_>) -> anyhow::Result<()> 
     let seen = site.0.at_switch(["busybox", "sh", "-c", &each.replace(&targets, own)])?.success()?;
     ensure!(seen.is_empty(), "another machine has reached {seen}");
     Ok(())
+}
+
+fn a_stranger_at_a_routed_port_is_not_the_gateway(site: &Site<'_>) -> anyhow::Result<()> {
+    site.sh("shoal service create -q --name both --network front --route host=shop.example,path=/both,port=80 -p 0.0.0.0:8085:80 \
+         --constraint node.hostname==m1 --update-monitor 0s page serve")?;
+    site.sh("shoal network create -d overlay --attachable strangers")?;
+    let fetch = format!("wget -qO- http://{}:8085/cgi-bin/client", HOSTS[0]);
+    site.shows(&format!("shoal run --rm --network strangers page {fetch}"), "240.")?;
+    site.sh("shoal service rm both").map(drop)
 }
 
 fn during_changes(site: &Site<'_>) -> anyhow::Result<()> {

@@ -28,6 +28,7 @@ pub(super) fn namespace(
     let table = nft::HostRules {
         ports: ports.host.clone(),
         detours: ports.detours.clone(),
+        route_entrances: ports.route_entrances.clone(),
         ingress: ports.ingress.clone(),
         loopback: ports.loopback.iter().map(ToString::to_string).collect(),
         out_of_reach: out_of_reach(cx),

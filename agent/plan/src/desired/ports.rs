@@ -37,6 +37,8 @@ pub use routes::route_target;
 pub(super) struct Ports {
     pub(super) host: Shared<Vec<Publication>>,
     pub(super) detours: Shared<Detours>,
+    /// The ports at the sandboxes' ends of the uplinks that only routes use.
+    pub(super) route_entrances: Shared<BTreeSet<SocketAddr>>,
     /// Published ports of services.
     pub(super) ingress: Shared<Vec<Balanced>>,
     /// The ports of services whose connections may lead to other hosts.
@@ -48,7 +50,7 @@ pub(super) struct Ports {
     pub(super) sandboxes: BTreeMap<NetworkId, Shared<Vec<Publication>>>,
     /// The same rules, by their target: the port at the sandbox's end of the uplink.
     entrances: BTreeMap<(NetworkId, Way, SocketAddr), u16>,
-    /// The ports of containers on each overlay that see their gateway as the client: those of routes, and of detours.
+    /// The ports of containers on each overlay that could not answer the host's end of the uplink, and so see their gateway.
     pub(super) routed: BTreeMap<NetworkId, BTreeSet<SocketAddr>>,
     self_managed: BTreeSet<WorkloadId>,
     taken: BTreeSet<(Protocol, SocketAddr)>,
@@ -244,10 +246,7 @@ impl Ports {
         // removed. Two containers collide about once in 65,000 times; then the second takes the next port.
         let (transport, offset) = match by {
             Way::Published(transport) => (transport, 0),
-            Way::Route => {
-                self.routed.entry(network).or_default().insert(to);
-                (Protocol::Tcp, 1 << 15)
-            }
+            Way::Route => (Protocol::Tcp, 1 << 15),
         };
         let first = to.port().wrapping_add((id.0 as u16).wrapping_mul(PORT_STRIDE)).wrapping_add(offset).max(1);
         let mut candidates = (first..=u16::MAX).chain(1..first);

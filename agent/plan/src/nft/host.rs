@@ -17,6 +17,7 @@ use crate::{
     names,
     routing::{ARRIVES, others::SourceTable},
     shared::{Set, Shared},
+    transit::{OWN_PROGRAMS, Transit},
 };
 
 /// What the host's table is made from.
@@ -28,6 +29,8 @@ pub struct HostRules {
     pub ports: Shared<Vec<Publication>>,
     pub admission: Admission,
     pub detours: Shared<Detours>,
+    /// The ports of sandboxes that only routes use. They are of IPv4.
+    pub route_entrances: Shared<BTreeSet<SocketAddr>>,
     /// The routing tables that the host chooses by a packet's source address.
     pub source_tables: Vec<SourceTable>,
     /// Published ports of services.
@@ -52,7 +55,7 @@ pub struct HostRules {
 
 /// Connections to published ports whose answers would bypass this host, because the container takes the client for a
 /// neighbour. For each of the container's subnets, it has the targets on this host. A prefix of length 0 has
-/// the targets whose connections are all masqueraded: those of routes, and of containers whose default route is a macvlan.
+/// the targets whose connections are all masqueraded: those of routes on bridges, and of containers whose default route is a macvlan.
 pub type Detours = BTreeMap<IpNet, BTreeSet<SocketAddr>>;
 
 /// Who may send VXLAN to the cluster's port, and for which network.
@@ -323,6 +326,11 @@ fn post(of: &HostRules) -> Vec<Rule> {
         elsewhere.filter(|ip| !crate::mesh::contains(*ip)).partition(IpAddr::is_ipv4);
     let hosts = [v4, v6].into_iter().filter(|hosts| !hosts.is_empty());
     rules.extend(hosts.map(|hosts| rule([Match::Translated, Match::To(hosts)], Action::Masquerade)));
+    if !of.route_entrances.is_empty() {
+        let [own, _] = OWN_PROGRAMS;
+        let entrances = Match::ToOneOf(BTreeSet::clone(&of.route_entrances));
+        rules.push(rule([Match::Translated, entrances], Action::TranslateSource(own)));
+    }
     rules.extend(of.detours.iter().map(|(subnet, to)| {
         let from = (subnet.prefix_len() > 0).then_some(Match::FromNet(*subnet));
         let matches = [Match::Translated].into_iter().chain(from).chain([Match::ToOneOf(to.clone())]);
@@ -372,9 +380,25 @@ fn post(of: &HostRules) -> Vec<Rule> {
     if of.has_overlays() {
         rules.push(rule([Match::In(uplinks()), Match::NotOut(uplinks())], Action::Masquerade));
     }
+    rules.extend(own_programs(of));
     // Masquerade connections from 127.0.0.1, because a container could not answer to that address.
     let itself = |these| rule([Match::FromNet(loopback()), Match::Out(Interface::OneOf(these))], Action::Masquerade);
     rules.extend(about(of.loopback.clone(), itself));
+    rules
+}
+
+/// Gives the connections of this host's programs to an overlay the source that its sandbox shows as the gateway. Applications
+/// believe only proxies with private addresses. A listener that speaks for another machine is no such program.
+fn own_programs(of: &HostRules) -> Vec<Rule> {
+    if !of.has_overlays() || !of.publishes() {
+        return Vec::new();
+    }
+    let ([transit4, transit6], [own4, own6]) = (Transit::used_blocks(), OWN_PROGRAMS);
+    let mut rules = Vec::new();
+    for (from, own) in [(loopback(), own4), (transit4, own4), (transit6, own6)] {
+        let matches = [Match::FromNet(from), Match::Out(uplinks()), Match::FromProcess, Match::NotClass(PROXIED_CLASS)];
+        rules.push(rule(matches, Action::TranslateSource(own)));
+    }
     rules
 }
 

@@ -17,6 +17,7 @@ use super::{
 use crate::{
     names,
     shared::{Set, Shared},
+    transit::OWN_PROGRAMS,
 };
 
 /// The backends of one VIP, in blocks of neighbouring addresses. If there are many, each block has a chain of its own,
@@ -136,6 +137,11 @@ pub fn sandbox(of: &Sandbox, mut chain: impl FnMut(String, &Shared<Addresses>) -
     pre.extend(publish(&of.ports, false));
     for (gateway, host) in of.gateways.iter().filter_map(|(own, host)| Some((*own, (*host)?))) {
         pre.push(rule([Match::To([gateway].into()), Match::HasPorts], Action::TranslateToOneOf([host].into())));
+    }
+    for own in OWN_PROGRAMS {
+        if of.ports.iter().any(|port| Ip::of(port.to.ip()) == Ip::of(own)) {
+            post.push(rule([Match::Translated, Match::From([own].into())], as_gateway(Ip::of(own))));
+        }
     }
     for (host, to) in &of.routed {
         post.push(rule(

@@ -1,7 +1,6 @@
 //! Explains the connections that a host refuses because they lead to a link-local address.
 
-use shoal_common::finding::Code;
-use std::net::IpAddr;
+use shoal_common::{finding::Code, network::METADATA_BLOCKS};
 
 use super::{
     route::Route,
@@ -14,10 +13,7 @@ const DNS_PORT: u16 = 53;
 /// The verdict, if the source's host refuses this route. `agent/plan/src/nft/link_local.rs` has the rule.
 pub(super) fn refusal(route: &Route) -> Option<Verdict> {
     let Route { from, address, .. } = route;
-    let is_link_local = match address {
-        IpAddr::V4(ip) => ip.is_link_local(),
-        IpAddr::V6(ip) => ip.segments().starts_with(&[0xfd00, 0xec2]),
-    };
+    let is_link_local = METADATA_BLOCKS.iter().any(|block| block.contains(address));
     let is_refused = from.blocks_link_local && is_link_local && route.leaves_through_host && route.port != DNS_PORT;
     is_refused.then(|| {
         let hop = hop("source", &from.host, format!("{} may connect to {address}", from.name));

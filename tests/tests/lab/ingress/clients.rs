@@ -88,7 +88,7 @@ fn an_ipv6_client_of_an_ipv4_task_does_not_look_private(lab: &Lab) -> anyhow::Re
     let task = tasks(lab, "echo")?[0]["ID"].as_str().context("an id")?.to_owned();
     lab.inside("w4", &task, ["sh", "-c", "perl -e \"$0\" >/dev/null 2>&1 &", ECHO])?.success()?;
     for (last, protocol) in [(104, "tcp"), (104, "udp"), (102, "tcp")] {
-        sees(lab, "247.255.255.254", &addresses(last)[1], protocol, 100)?;
+        sees(lab, "192.88.99.254", &addresses(last)[1], protocol, 100)?;
     }
     shoal("service rm echo").map(drop)
 }

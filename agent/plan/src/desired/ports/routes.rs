@@ -19,6 +19,7 @@ use super::{Context, LocalTarget, Ports, Way};
 use crate::{
     mesh::{self, Side},
     nft::{Access, Balanced, Ip, Publication},
+    transit::Transit,
 };
 
 /// An address of the loopback link that nothing else is known to use.
@@ -50,7 +51,9 @@ impl Ports {
             let Some(LocalTarget { to, link }) = self.inwards(cx, id, target, true, Way::Route) else { continue };
             // The task sees its network's gateway, because many frameworks believe only proxies with private addresses. On
             // a bridge, a port that is also published has the same target, and its clients keep their addresses.
-            if !self.targets.get(&to.ip()).is_some_and(|published| published.contains(&(transport, to.port()))) {
+            if Transit::pools().iter().any(|pool| pool.contains(&to.ip())) {
+                self.route_entrances.insert(to);
+            } else if !self.targets.get(&to.ip()).is_some_and(|published| published.contains(&(transport, to.port()))) {
                 self.detours.entry(IpNet::V4(Ipv4Net::default())).or_default().insert(to);
             }
             self.host.push(Publication { host_ip: Some(LOCAL_ADDRESS.into()), transport, port, to });
