@@ -110,24 +110,24 @@ impl Wireguard {
         };
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let request = self.request(WG_CMD_GET_DEVICE, link, |_| {});
+        let mut parts = Vec::new();
         self.socket.dump(&request, |message| {
             for (kind, value) in message.payload.get(GENL..).into_iter().flat_map(attributes) {
                 match kind {
                     WGDEVICE_A_PUBLIC_KEY => seen.key = key(value).unwrap_or(seen.key),
                     WGDEVICE_A_LISTEN_PORT => seen.port = half(value).unwrap_or_default(),
-                    WGDEVICE_A_PEERS => {
-                        for (_, value) in attributes(value) {
-                            seen.peers.extend(peer_of(value));
-                            let answers = |since: Duration| now.saturating_sub(since).as_secs() < SESSION_SECONDS;
-                            if last_handshake(value).is_some_and(answers) {
-                                seen.answering.extend(attribute(value, WGPEER_A_PUBLIC_KEY).and_then(key));
-                            }
-                        }
-                    }
+                    WGDEVICE_A_PEERS => parts.extend(attributes(value).map(|(_, part)| part.to_vec())),
                     _ => {}
                 }
             }
         })?;
+        for parts in parts.chunk_by(|one, next| is_same_peer(one, next)) {
+            let Some(peer) = peer_of(parts) else { continue };
+            if last_handshake(&parts[0]).is_some_and(|since| now.saturating_sub(since).as_secs() < SESSION_SECONDS) {
+                seen.answering.insert(peer.key);
+            }
+            seen.peers.push(peer);
+        }
         Ok(seen)
     }
 }
@@ -169,10 +169,18 @@ fn peer(peer: &Peer) -> Vec<u8> {
     body
 }
 
-/// Parses a peer. If it lacks an endpoint or exactly one allowed address, it is not ours, and gets unspecified addresses.
-fn peer_of(value: &[u8]) -> Option<Peer> {
-    let none = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
-    let allowed: Vec<_> = attribute(value, WGPEER_A_ALLOWEDIPS).into_iter().flat_map(attributes).collect();
+/// If a message is full, the kernel ends a peer early. The next message repeats its key, with the rest of its allowed
+/// addresses (`get_peer` in drivers/net/wireguard/netlink.c).
+fn is_same_peer(part: &[u8], next: &[u8]) -> bool {
+    attribute(part, WGPEER_A_PUBLIC_KEY) == attribute(next, WGPEER_A_PUBLIC_KEY)
+}
+
+/// Parses the parts of a peer. If it lacks an endpoint or exactly one allowed address, it is not ours, and gets unspecified
+/// addresses.
+fn peer_of(parts: &[Vec<u8>]) -> Option<Peer> {
+    let (none, value) = (IpAddr::V4(Ipv4Addr::UNSPECIFIED), parts.first()?);
+    let lists = parts.iter().filter_map(|part| attribute(part, WGPEER_A_ALLOWEDIPS));
+    let allowed: Vec<_> = lists.flat_map(attributes).collect();
     let allowed = if let [(_, allowed)] = allowed[..] { attribute(allowed, WGALLOWEDIP_A_IPADDR) } else { None };
     Some(Peer {
         key: attribute(value, WGPEER_A_PUBLIC_KEY).and_then(key)?,
@@ -230,9 +238,22 @@ mod tests {
             let wanted = Peer { key: PublicKey([7; 32]), ip: ip.parse().unwrap(), at: at.parse().unwrap(), is_quiet };
             let written = peer(&wanted);
             assert!(written.len() <= 140, "{}", written.len());
-            assert_eq!((peer_of(&written), last_handshake(&written)), (Some(wanted), None));
+            assert_eq!((last_handshake(&written), peer_of(&[written])), (None, Some(wanted)));
         }
-        let foreign = peer_of(&removal(&PublicKey([7; 32]))).unwrap();
+        let foreign = peer_of(&[removal(&PublicKey([7; 32]))]).unwrap();
         assert!(foreign.ip.is_unspecified() && foreign.at.port() == 0);
+    }
+
+    #[test]
+    fn a_peer_that_the_kernel_has_split_is_one_peer() {
+        let (ip, at) = ("192.0.2.7".parse().unwrap(), "198.51.100.7:4789".parse().unwrap());
+        let wanted = Peer { key: PublicKey([7; 32]), ip, at, is_quiet: false };
+        let (mut first, mut second) = (Vec::new(), Vec::new());
+        push(&mut second, WGPEER_A_PUBLIC_KEY, &wanted.key.0);
+        for (kind, value) in attributes(&peer(&wanted)) {
+            push(if kind == WGPEER_A_ALLOWEDIPS { &mut second } else { &mut first }, kind, value);
+        }
+        assert!(is_same_peer(&first, &second) && !is_same_peer(&second, &removal(&PublicKey([8; 32]))));
+        assert_eq!(peer_of(&[first, second]), Some(wanted));
     }
 }

@@ -195,6 +195,16 @@ async fn more_peers_than_fit_into_a_message_are_added_and_removed() {
     }
 }
 
+/// Debian's kernel ends its first message in the middle of the 172nd.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_that_the_kernel_reports_in_two_parts_is_one_peer() {
+    let a = Host::new();
+    let peers = Vec::from_iter((0..172).map(|nth| idle(2 * nth + 1)));
+    converge(&a, &with_peers(peers.clone())).await;
+    let seen = tunnel(&a).await.unwrap().peers;
+    assert!(seen.len() == peers.len() && peers.iter().all(|peer| seen.contains(peer)), "{} peers", seen.len());
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_host_with_5000_quiet_peers_sends_them_no_packet() {
     const PEERS: u16 = 5_000;
