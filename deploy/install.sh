@@ -121,8 +121,9 @@ beside() {
 
 check_digest() {
     name=${package##*/}
-    (cd "${package%/*}" && awk -v name="$name" '$2 == name || $2 == "*" name' SHA256SUMS | sha256sum --check --status 2>/dev/null) ||
-        fail "$name does not match SHA256SUMS"
+    # Some versions of `sha256sum --check` succeed if no line names the file.
+    listed=$(awk -v name="$name" '$2 == name || $2 == "*" name { print tolower($1) }' "${package%/*}/SHA256SUMS" | sort -u)
+    [ "$listed  -" = "$(sha256sum <"$package")" ] || fail "$name does not match SHA256SUMS"
 }
 
 download() {
@@ -154,7 +155,7 @@ check_glibc() {
         fail "the package needs glibc $needed, and this host has $present: run package.sh on a system as old as this one"
 }
 
-# build_of Client|Daemon PROGRAM: prints what `shoal version` says of that side, such as "0.4.0 (build …, feature level 8)".
+# build_of Client|Daemon PROGRAM: prints what `shoal version` says of that side, such as "0.5.0 (build …, feature level 9)".
 build_of() { "$2" version 2>/dev/null </dev/null | sed -n "s/^$1: //p"; }
 level_in() { echo "$1" | sed -n 's/.*feature level \([0-9]*\).*/\1/p' | grep . || echo 0; }
 # The text ends before the feature level, because two commits may have the same sources.
@@ -169,19 +170,12 @@ try_package() {
     build=$(build_of Client "$new")
     level=$(level_in "$build")
     [ ! -e $settings ] || said=$("$new" config check 2>&1 </dev/null) || fail "the new daemon would not start with these settings: $said"
-    check_ports
     rm -r "$work/files"
     check_level
+    # The package refuses a cluster that is too old for it, with or without --skip-releases.
+    dpkg-deb --control "$package" "$work/control"
+    [ ! -e "$work/control/preinst" ] || said=$(sh "$work/control/preinst" upgrade 2>&1 </dev/null) || fail "${said#shoal: }"
     [ $may_skip = yes ] || check_step
-}
-
-# From feature level 9 on, the host's input rules count for published ports. Sets `closing`.
-check_ports() {
-    closing=
-    is_member && [ "$level" -ge 9 ] && [ "$(level_in "$(build_of Client shoal)")" -lt 9 ] || return 0
-    # shellcheck disable=SC2086 # `cluster upgrade` sets this list
-    closing=$("$new" closing-ports "$data" ${idle_ports:-} 2>&1 </dev/null) || closing="cannot tell which published ports will close: $closing"
-    [ -z "$closing" ] || echo "$closing" | while read -r line; do warn "$line"; done
 }
 
 # info NAME: prints that line of `shoal info`.

@@ -91,7 +91,7 @@ package_deb() {
     put 644 deploy/package/copyright /usr/share/doc/shoal/copyright
     mkdir "$root/DEBIAN"
     libraries=$(libraries "$architecture")
-    install -m 755 deploy/package/{postinst,prerm,postrm} "$root/DEBIAN"
+    install -m 755 deploy/package/{preinst,postinst,prerm,postrm} "$root/DEBIAN"
     (cd "$root" && find etc -type f -printf '/%p\n') >"$root/DEBIAN/conffiles"
     (cd "$root" && find usr -type f -print0 | sort -z | xargs -0 md5sum) >"$root/DEBIAN/md5sums"
     cat >"$root/DEBIAN/control" <<CONTROL
@@ -122,7 +122,8 @@ package_rpm() {
     package=shoal-$version-1.$machine.rpm
     # rpmbuild finds the libraries that the program needs.
     rpmbuild --quiet -bb --target "$machine" --define "_topdir $work/rpm" --define "_rpmdir $(realpath "$out")" \
-        --define "_rpmfilename $package" --define "staged $root" --define "shoal_version $version" \
+        --define "_rpmfilename $package" --define "staged $root" --define "preinst $PWD/deploy/package/preinst" \
+        --define "shoal_version $version" \
         ${COMPRESSION:+--define "_binary_payload w.ufdio"} deploy/package/shoal.spec >/dev/null
 }
 

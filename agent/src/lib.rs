@@ -36,7 +36,6 @@ mod api;
 mod attach;
 mod bind_sources;
 mod boot;
-pub mod closing;
 mod containers;
 mod copies;
 mod corrections;

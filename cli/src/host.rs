@@ -65,24 +65,12 @@ pub(crate) fn internal() -> Option<ExitCode> {
             }
         }
         shoal_client::servers::probe::VERB => status(probe::run()),
-        shoal_agent::closing::VERB => status(closing_ports(argv)),
         shoal_tunnel::VERB => shoal_tunnel::main(argv),
         shoal_daemon::plugin::docker::VERB => shoal_daemon::plugin::docker::main(argv),
         lab::init::VERB => lab::init::main(argv),
         lab::enter::VERB => lab::enter::main(argv),
         _ => return None,
     })
-}
-
-fn closing_ports(mut words: impl Iterator<Item = OsString>) -> Result<(), Failure> {
-    let data_dir =
-        words.next().ok_or_else(|| Failure::usage("closing-ports DATA_DIR is an internal command of the installer"))?;
-    let idle = words.map(|it| it.to_string_lossy().parse()).collect::<Result<Vec<_>, _>>()?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let _context = runtime.enter();
-    let lines =
-        shoal_agent::closing::lines(Path::new(&data_dir), &idle).map_err(|why| Failure::new(Exit::General, why))?;
-    lines.into_iter().try_for_each(out::line)
 }
 
 fn proxy(words: &[OsString]) -> Option<ExitCode> {

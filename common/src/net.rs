@@ -276,6 +276,13 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_addresses_of_lans_and_vpns_are_not_public() {
+        let are_public = |all: &str| Vec::from_iter(all.split(' ').flat_map(str::parse).map(is_public));
+        assert_eq!(are_public("10.0.0.1 172.31.0.1 192.168.1.1 100.64.0.1 100.127.255.1 fd00::1"), [false; 6]);
+        assert_eq!(are_public("203.0.113.7 100.128.0.1 100.63.0.1 2001:db8::1"), [true; 4]);
+    }
+
+    #[test]
     fn the_limits_of_the_kernel_are_the_limits_of_the_types() {
         assert!(Vni::try_from(0).is_err() && Vni::try_from(1 << 24).is_err() && Vni::try_from(1).is_ok());
         assert!("a23456789012345".parse::<LinkName>().is_ok());

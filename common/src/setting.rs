@@ -43,15 +43,15 @@ pub const SHARES: Paths = Paths("x-shoal-shares");
 /// On a service: the directories and devices that its snapshots may leave out. Docker's clients have no `bind-data`.
 pub const NO_SNAPSHOTS: Paths = Paths("x-shoal-no-snapshots");
 
-/// On a service of `shoal up`. The client of release 0.4 chooses the service's defaults by its value.
+/// On a service of `shoal up`.
 pub const DEFAULTS: Text = Text("shoal.defaults");
 
-/// Any other value would change each deployed service, and could give it other defaults under the client of 0.4.
+/// Any other value would change each deployed service.
 pub fn mark_as_of_up(labels: &mut Labels) {
     DEFAULTS.set(labels, "0.4".to_owned());
 }
 
-/// Keeps a label that only the client of release 0.4 writes and reads. Without it, an unchanged project would be a new release.
+/// Keeps a label that services deployed by release 0.4 still have. Without it, an unchanged project would be a new release.
 pub fn keep_retired(deployed: &Labels, labels: &mut Labels) {
     take_over(&["shoal.sources"], deployed, labels);
 }

@@ -68,13 +68,15 @@ pub const VERSION: &str =
     if cfg!(feature = "next-level") { concat!(env!("CARGO_PKG_VERSION"), "+next") } else { env!("CARGO_PKG_VERSION") };
 
 impl Level {
-    /// Whatever is new since the last release depends on this level.
+    /// Only the replay of earlier logs depends on this level.
     pub const V0_5: Self = Self(9);
+    /// Whatever is new since the last release depends on this level.
+    pub const V0_6: Self = Self(10);
     /// What this version of Shoal knows.
-    pub const KNOWN: Self = Self(Self::V0_5.0 + cfg!(feature = "next-level") as u32);
+    pub const KNOWN: Self = Self(Self::V0_6.0 + cfg!(feature = "next-level") as u32);
     /// The level of the last release. A cluster mixes only that release and this one, and managers serve no lower level.
     /// Only `manager/state` knows the earlier ones, to replay their logs.
-    pub const OLDEST: Self = Self(8);
+    pub const OLDEST: Self = Self(9);
 }
 
 impl fmt::Display for Level {

@@ -1,4 +1,4 @@
-# package.sh --rpm sets the macros staged (the directory of the files) and shoal_version.
+# package.sh --rpm sets the macros staged (the directory of the files), preinst (that script's path) and shoal_version.
 Name: shoal
 Version: %{shoal_version}
 Release: 1
@@ -34,6 +34,8 @@ find %{buildroot} -type f -printf '/%%P\n' | sed 's,^/etc/,%%config(noreplace) /
 %dir /usr/share/shoal/proto/shoal/v1
 
 # The argument of each script says how many versions of the package are installed when it has ended.
+
+%pre -f %{preinst}
 
 %post
 [ "$1" != 1 ] || systemctl --quiet enable shoal || :

@@ -178,9 +178,9 @@ impl Lines {
     }
 }
 
-/// Managers stay reachable, a worker of 0.4 knows no lines, and one that is down has no session to wait for.
+/// Managers stay reachable, an outdated worker has no session, and one that is down has no session to wait for.
 fn opens_lines(node: &Node) -> bool {
-    node.role == Role::Worker && node.description.level >= Level::V0_5 && node.liveness != Liveness::Down
+    node.role == Role::Worker && node.description.level >= Level::OLDEST && node.liveness != Liveness::Down
 }
 
 async fn works(channel: Channel) -> bool {

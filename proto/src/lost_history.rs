@@ -1,6 +1,6 @@
 //! How managers refuse a host whose history they do not have.
 //!
-//! The code stands at the beginning of the message, because that is where the managers and hosts of release 0.4 look for it.
+//! The code stands at the beginning of the message, because that is where managers and hosts look for it.
 
 use shoal_common::finding::Code;
 use tonic::Status;

@@ -49,7 +49,6 @@ fn main() -> anyhow::Result<ExitCode> {
         }
         show()
     })?;
-    upgrade.until_encrypted()?;
     let (_stage, report) = upgrade.report()?;
     println!("{report}");
     Ok(if report.is_clean() { ExitCode::SUCCESS } else { ExitCode::FAILURE })

@@ -2,7 +2,8 @@
 # Upgrades three hosts with systemd from an earlier release, under load: upgrade-packages.sh COMMIT [PROGRAM]      (default: target/release/shoal)
 # That release's package and client make a cluster with its tutorial's shop, a snapshot and a confined user. Then this version's
 # `cluster upgrade` installs the files in RELEASE=DIRECTORY, or else a package of PROGRAM. curl and psql are the judges.
-# From a release before the last, that must be refused, and `install.sh --skip-releases` upgrades all hosts together.
+# From a release before the last, that must be refused, and `install.sh --skip-releases` upgrades all hosts together. Before 0.5,
+# the installer and apt must refuse too, until the daemons are stopped.
 # shellcheck disable=SC2317 # `check` calls the functions
 set -uo pipefail
 repo=$(cd "$(dirname "$0")/../.." && pwd)
@@ -48,13 +49,6 @@ export SHOAL_CONTEXT=prod
 [ "$failed" -eq 0 ] || finish
 
 echo "== the upgrade"
-if [ "$("$old" version --format '{{.Client.FeatureLevel}}')" -eq 8 ]; then
-    check "a service without tasks has a port" "$old" service create --name rests --replicas 0 -p 8090:80 -p mode=host,published=8091,target=80 postgres:17
-    on w1 nft 'table inet mine { chain input { type filter hook input priority 0; tcp dport 8090-8091 drop; }; }' </dev/null
-    asks() { ! shoal cluster upgrade --package new >asked 2>&1 </dev/null && grep 'ssh://c: port 8090-8091/tcp will close' asked; }
-    check "cluster upgrade names the port that a firewall will close, and stops" asks
-    check "no host was changed" each sh -c "[ \"\$(shoal --version)\" = '$("$old" --version)' ]"
-fi
 before=$(tasks) serial=$(certificate) clients=()
 for n in 11 12 13; do
     until [ -e stop ]; do
@@ -82,9 +76,14 @@ else
     check "cluster upgrade refuses to skip a release" refuses_to_skip shoal cluster upgrade --package new --yes
     check "so does its check" refuses_to_skip shoal cluster upgrade --check
     check "and the installer" refuses_to_skip on m1 sh /files/new/install.sh
+    if [ "$(level_of "$old")" -lt 9 ]; then
+        check "also with --skip-releases" refuses_to_skip on w1 sh /files/new/install.sh --skip-releases
+        check "and apt" refuses_to_skip on w1 sh -c 'apt-get install -y /files/new/*.deb'
+        check "the daemons stop" each systemctl stop shoal
+    fi
     check "the installer upgrades all hosts together" all_together
     check "the feature level rises" within 120 has_level
-    # A cluster serves only the clients of two releases, so the users upgrade theirs too.
+    # The changelog has the users upgrade their clients too.
     old=$shoal && ln -sf "$old" old/shoal
 fi
 # The proxies of the earlier release go on until their successors serve.

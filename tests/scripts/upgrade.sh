@@ -2,7 +2,7 @@
 # Upgrades a lab of three managers and two workers, host by host: upgrade.sh [OLD [NEW_PROGRAM]]. OLD is a program, or a
 # commit that is built first; by default the last release. NEW_PROGRAM is by default a build of this checkout.
 # The first lab has an object of each kind. In the second, clients write and ask for pages meanwhile. In the third, PostgreSQL gets rows.
-# Further labs of release 0.4 get their transport behind firewalls, while connections stay open.
+# With EARLIER=PROGRAM of release 0.4, a further lab comes from there, and switches to its tunnels only under the new program.
 # From a release before the last, all managers are upgraded together, also with a dead one, and a worker is left behind.
 # The exit status is 0 if no object, write or row was lost, no request failed, and no task was restarted.
 #
@@ -29,12 +29,15 @@ if [ "$(id -u)" -ne 0 ]; then
     exit 1
 fi
 deps
-old=${1:-0aa9f90b}
+old=${1:-220abb1e}
 [ -f "$old" ] || old=$(tests/scripts/release.sh --build "$old")
 build_program --quiet --example upgrade
 "$built/examples/upgrade" "$old" "${2:-$built/shoal}"
 tests=(lab::marks::postgres lab::project_files)
-[[ $("$old" version 2>/dev/null) != *"feature level 8)"* ]] || tests+=(lab::encrypted::upgrades)
+if [ -n "${EARLIER:-}" ]; then
+    SHOAL_TEST_EARLIER=$(realpath -e "$EARLIER") && export SHOAL_TEST_EARLIER
+    tests+=(lab::encrypted::upgrades)
+fi
 # Only a release with `up` can deploy the database.
 ! "$old" up --help >/dev/null 2>&1 ||
     SHOAL_TEST_RELEASE=$(realpath "$old") SHOAL_TEST_PROGRAM=$(realpath "${2:-$built/shoal}") \

@@ -26,7 +26,7 @@ use crate::{
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a request may wait for its connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same in a cluster that switches to its tunnels after the upgrade.
+/// The same in a cluster below [`Level::OLDEST`], which switches to its tunnels after the upgrade.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(6);
 const CLIENTS: usize = 2;
 const SERVICES: [&str; 3] = ["web", "client", "front"];
@@ -119,7 +119,7 @@ impl Upgrade {
         user.run("m1", &[&front[..], &place].concat().join(" "))?.success()?;
         user.run("m1", "service create --name spare page idle")?.success()?;
         let tasks = processes(&stage)?;
-        let switches = level_of(old)? < Level::V0_5;
+        let switches = level_of(old)? < Level::OLDEST;
         let requests = Requests::start(&stage, if switches { SWITCH_TIMEOUT } else { CONNECT_TIMEOUT })?;
         let load = stage.load(0, CLIENTS)?;
         let (old, new) = (old.to_owned(), new.to_owned());
@@ -165,17 +165,6 @@ impl Upgrade {
             ensure!(check.ready, "{check:?}");
             Ok(check)
         })
-    }
-
-    /// Waits until the cluster is encrypted, and until a request that the switch has stalled has its result.
-    pub fn until_encrypted(&self) -> anyhow::Result<()> {
-        eventually("the cluster is encrypted", READY_TIMEOUT, || {
-            let info = self.shoal("m1", &["info"])?.success()?;
-            ensure!(info.contains("VXLAN inside WireGuard"), "{info}");
-            Ok(())
-        })?;
-        thread::sleep(SWITCH_TIMEOUT * 2);
-        Ok(())
     }
 
     /// The answer of the first manager that gives one.

@@ -13,12 +13,10 @@ use std::{
     fs,
     io::{self, Write},
     os::unix::fs::FileExt,
-    path::PathBuf,
     process::{Command, Output, Stdio},
 };
 
 use crate::{
-    error::Error,
     namespace::Namespace,
     netlink::{Refusal, Socket, nftables, reentry, route, ruleset},
     netns, nft,
@@ -88,24 +86,6 @@ pub(crate) fn readmits(ns: &Namespace) -> Result<(), Refusal> {
     }
     nft::can(ns, Family::Loopback, &allow_fragments().chains)?;
     netns::in_scratch(|| reentry::attempt(&mut Socket::open(NETLINK_ROUTE)?))?
-}
-
-/// What decides who reaches the published ports of a host.
-#[derive(Debug)]
-pub struct Survey {
-    /// The tables of other programs.
-    pub tables: Vec<Ruleset>,
-    pub inlets: Inlets,
-}
-
-/// Reads the calling thread's namespace, and leaves the files of its daemon alone. It needs a tokio runtime.
-pub fn survey() -> Result<Survey, Error> {
-    let read = || {
-        let runtime = tokio::runtime::Handle::current();
-        let ns = Namespace::open(Ns::Host, None, netns::own()?, PathBuf::new(), &Default::default(), &runtime)?;
-        Ok(Survey { tables: foreign(&ns)?, inlets: inlets(&ns)? })
-    };
-    read().map_err(|source| Error::Observe { ns: Ns::Host, what: "firewalls", source })
 }
 
 /// Reads these tables of legacy `iptables`, each with the name that messages give it. Only existing tables are read, because

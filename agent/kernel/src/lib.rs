@@ -41,7 +41,6 @@ pub mod underlay;
 
 pub use apply::OpError;
 pub use error::Error;
-pub use firewall::{Survey, survey};
 pub use handle::NetNs;
 pub use kernel::{Kernel, KernelConfig};
 pub use modules::load_br_netfilter;

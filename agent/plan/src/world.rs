@@ -272,7 +272,7 @@ pub struct Peer {
     pub ip: IpAddr,
     /// Its address on the underlay. The observed one may differ, because WireGuard follows a peer that moves.
     pub at: SocketAddr,
-    /// Whether it gets packets only while there is traffic, and no keepalives. A tunnel process of release 0.4 knows no such field.
+    /// Whether it gets packets only while there is traffic, and no keepalives.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_quiet: bool,
 }

@@ -65,12 +65,8 @@ impl node_peers_server::NodePeers for Peers {
         request: Request<pb::ReportServingRequest>,
     ) -> Result<Response<pb::ReportServingReply>, Status> {
         let (caller, report) = (caller(&request)?, request.into_inner());
-        let reads_reply = report.is_whole;
         let is_taken =
             serving::learn(&self.host, caller, report).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if !is_taken && !reads_reply {
-            return Err(Status::failed_precondition("this host follows a manager"));
-        }
         Ok(Response::new(pb::ReportServingReply { own: serving::report(&self.host), has_manager: !is_taken }))
     }
 }

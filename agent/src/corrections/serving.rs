@@ -48,13 +48,11 @@ pub(crate) fn report(host: &Host) -> Option<pb::ReportServingRequest> {
 
 /// Records the report of another host, unless this one has a manager. Returns whether it was recorded.
 pub(crate) fn learn(host: &Host, from: NodeId, report: pb::ReportServingRequest) -> Result<bool, Invalid> {
-    let (is_whole, mut serving, assignment) = (report.is_whole, convert::serving(report)?, host.received());
-    if is_whole {
-        let rows = assignment.endpoints.values().flat_map(|rows| rows.values());
-        let named = rows.filter(|row| row.node == from).filter_map(|row| row.service);
-        let published = assignment.ingress.iter().filter(|(_, row)| row.hosts.contains_key(&from));
-        named.chain(published.map(|(service, _)| *service)).for_each(|service| _ = serving.entry(service).or_default());
-    }
+    let (mut serving, assignment) = (convert::serving(report)?, host.received());
+    let rows = assignment.endpoints.values().flat_map(|rows| rows.values());
+    let named = rows.filter(|row| row.node == from).filter_map(|row| row.service);
+    let published = assignment.ingress.iter().filter(|(_, row)| row.hosts.contains_key(&from));
+    named.chain(published.map(|(service, _)| *service)).for_each(|service| _ = serving.entry(service).or_default());
     Ok(host.learn_serving(from, serving))
 }
 

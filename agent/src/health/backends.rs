@@ -141,7 +141,7 @@ impl Backends {
             match backend {
                 Backend::Endpoint(network, id) => found.silent.insert((network, id)),
                 Backend::Ingress(service) => found.dark.insert((service, node)),
-                // Only the mesh may be broken, or the host may be of release 0.4.
+                // Only the mesh may be broken.
                 Backend::Host
                     if answered.get(&node).is_some_and(|round| round + u64::from(FAILURES) > probed.round) =>
                 {

@@ -60,7 +60,6 @@ impl Session {
             description: Some(description.into()),
             have_generation: held.generation,
             have_digest: shoal_proto::convert::digest(&held),
-            takes_patches: true,
         };
         let mut stream = match client.assignments(request).await {
             Ok(reply) => reply.into_inner(),

@@ -6,7 +6,7 @@ use shoal_proto::pb::{self, node_lines_client::NodeLinesClient};
 use shoal_rt::{Backoff, connect::REACH_TIMEOUT, line::Ticket};
 use std::{net::SocketAddr, time::Duration};
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Status, transport::Channel};
 
 use super::{End, Session};
 
@@ -20,11 +20,8 @@ impl Session {
     pub(super) async fn lines(&self, manager: (NodeId, SocketAddr), channel: Channel) -> End {
         let mut pause = Backoff::new(PAUSE.0, PAUSE.1);
         loop {
-            match self.follow_orders(manager, channel.clone()).await {
-                // A manager of 0.4 only dials.
-                Err(status) if status.code() == Code::Unimplemented => return std::future::pending().await,
-                Err(status) => tracing::debug!(reason = status.message(), "cannot get the orders for lines"),
-                Ok(()) => {}
+            if let Err(status) = self.follow_orders(manager, channel.clone()).await {
+                tracing::debug!(reason = status.message(), "cannot get the orders for lines");
             }
             sleep(pause.delay()).await;
         }

@@ -27,7 +27,6 @@ use std::{
     fs,
     io::{self, Write as _},
     path::{Path, PathBuf},
-    process::Command,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -155,18 +154,6 @@ impl AssignmentStore {
             None => {}
         }
         Assignment { generation: disk.stored, ..Assignment::default() }
-    }
-
-    /// The stored assignment, for a process without an agent. A daemon may have the database locked, so it reads a copy. Blocks.
-    pub(crate) fn peek(&self) -> Result<Option<Assignment>, Error> {
-        let (dir, mut cp) = (self.rows_dir(), Command::new("cp"));
-        let failed = |source| Error::Write { path: self.0.dir.clone(), source };
-        let copy = tempfile::tempdir_in(&self.0.dir).map_err(failed)?;
-        let said = cp.arg("-RT").args([&dir, copy.path()]).output().map_err(failed)?;
-        if !said.status.success() {
-            return Err(failed(io::Error::other(String::from_utf8_lossy(&said.stderr).trim().to_owned())));
-        }
-        Rows::open(copy.path())?.read()
     }
 
     /// Stores an assignment durably, unless it is older than the stored one. After an error, the host must not act on

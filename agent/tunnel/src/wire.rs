@@ -37,7 +37,7 @@ pub struct LinkState {
     pub peers: Vec<Peer>,
     /// The peers with a valid session.
     pub answering: BTreeSet<PublicKey>,
-    /// The [`program_id`] of the process. `None` for a link of the kernel, and for a process of release 0.4.
+    /// The [`program_id`] of the process. `None` for a link of the kernel.
     #[serde(default)]
     pub program: Option<(u64, i64)>,
 }

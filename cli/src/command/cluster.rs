@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use shoal_client::Client;
-use shoal_common::{Level, NodeId, node::Role};
+use shoal_common::{NodeId, node::Role};
 use shoal_docker::text::rfc3339;
 use shoal_flags::args::{
     Format,
@@ -163,13 +163,6 @@ pub(super) async fn update(client: &Client, a: &Update) -> Result<(), Failure> {
     if request == pb::UpdateClusterRequest::default() && a.autolock.is_none() {
         return Err(Failure::usage("nothing to change: see 'shoal cluster update --help'"));
     }
-    if a.encrypted.is_some() {
-        transport::require_level(client, "the transport changes only").await?;
-    }
-    // A manager of release 0.4 would ignore the pools, and report success.
-    if request.pools.is_some() && transport::level(client).await? < Level::V0_5 {
-        return Err(Failure::usage("the address pools change only once all hosts run this release"));
-    }
     let reply = client.control().update_cluster(request).await?.into_inner();
     if !reply.address_pools.is_empty() {
         out::line(format!("New networks get their subnets from {}.", reply.address_pools.join(", ")))?;
@@ -319,11 +312,10 @@ fn words(info: &shoal_docker::cluster::Info, has_quorum: bool) -> Result<(), Fai
         lines.push(("Address pools", format!("{} cut into /{}", c.address_pools.join(" "), c.subnet_prefix_len)));
         lines.push(("IPv6 prefix", c.ula_prefix.clone()));
         lines.push(("VXLAN port", c.data_path_port.to_string()));
-        let overlays = match (c.level >= Some(Level::V0_5.0), c.encryption_awaits.as_str()) {
-            (false, _) => "encrypted only with --opt encrypted, until all hosts are upgraded".to_owned(),
-            (true, "") if c.encrypted => "encrypted (VXLAN inside WireGuard)".to_owned(),
-            (true, "") => "not encrypted (plain VXLAN)".to_owned(),
-            (true, awaited) => format!("not encrypted yet: {awaited}"),
+        let overlays = match c.encryption_awaits.as_str() {
+            "" if c.encrypted => "encrypted (VXLAN inside WireGuard)".to_owned(),
+            "" => "not encrypted (plain VXLAN)".to_owned(),
+            awaited => format!("not encrypted yet: {awaited}"),
         };
         lines.push(("Overlays", overlays));
         lines.push(("Managers locked", if c.autolock { "after each start" } else { "no" }.to_owned()));

@@ -39,9 +39,6 @@ pub(super) async fn run(daemon: &Connection, verb: &Network) -> Result<(), Failu
     let client = &daemon.client().await?;
     match verb {
         Network::Create(c) => {
-            if !c.host_add.is_empty() && c.driver != "bridge" {
-                super::transport::require_level(client, "a network has static names only").await?;
-            }
             let request = pb::CreateNetworkRequest { spec: created, request_id: request_id() };
             let pb::CreateNetworkReply { id, warnings } =
                 client.hosts().create_host_network(request).await?.into_inner();
@@ -110,14 +107,8 @@ pub(super) async fn inspected(client: &Client, name: &str, on: &On) -> Result<Ve
 async fn change(client: &Client, u: &Update) -> Result<(), Failure> {
     let (labels_add, labels_remove) = (shoal_flags::map(&u.label_add), u.label_rm.clone());
     let Update { attachable, mtu, encrypted, .. } = *u;
-    if encrypted.is_some() {
-        super::transport::require_level(client, "the option encrypted of a network changes only").await?;
-    }
     let subnet = u.subnet.map(|it| it.to_string()).unwrap_or_default();
     let (hosts_add, hosts_remove) = (u.host_add.clone(), u.host_rm.clone());
-    if !subnet.is_empty() || !hosts_add.is_empty() || !hosts_remove.is_empty() {
-        super::transport::require_level(client, "the subnet and the static names of a network change only").await?;
-    }
     let change = Some(pb::NetworkChange {
         labels_add,
         labels_remove,

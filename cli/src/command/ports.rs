@@ -3,7 +3,6 @@
 use shoal_client::Client;
 use shoal_flags::args::service::Wait;
 use shoal_proto::pb;
-use tonic::Code;
 
 use crate::{
     failure::{Exit, Failure},
@@ -27,10 +26,7 @@ impl Ports {
         match client.control().try_ports(pb::TryPortsRequest { services }).await {
             Ok(reply) => Self(reply.into_inner().reports),
             Err(status) => {
-                // A manager of 0.4 does not know the call.
-                if status.code() != Code::Unimplemented {
-                    out::note(format!("warning: cannot ask the hosts about published ports: {}", status.message()));
-                }
+                out::note(format!("warning: cannot ask the hosts about published ports: {}", status.message()));
                 Self::default()
             }
         }

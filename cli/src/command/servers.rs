@@ -54,7 +54,7 @@ pub(super) async fn add(daemon: &Connection, a: &Add) -> Result<(), Failure> {
 
 async fn examine(a: &Servers) -> Result<Vec<Server>, Failure> {
     let parse = |text: &String| servers::destination(text).map_err(|why| Failure::usage(format!("{text}: {why}")));
-    Ok(servers::examine(a.hosts.iter().map(parse).collect::<Result<_, _>>()?, &a.package, &[], ATTENDED).await?)
+    Ok(servers::examine(a.hosts.iter().map(parse).collect::<Result<_, _>>()?, &a.package, ATTENDED).await?)
 }
 
 impl From<servers::Error> for Failure {

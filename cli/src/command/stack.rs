@@ -101,7 +101,7 @@ async fn wanted(client: &Client, a: &Wanted) -> Result<pb::DeployStackRequest, F
     let commit = history::commit(files.directory());
     let mut request = pb::DeployStackRequest { commit, prune: a.prune, keeps_unnamed: Some(false), ..request };
     let present = shoal_client::services::list(client, &[]).await?;
-    groups::check(client, &stack, &request, &present).await?;
+    groups::check(&stack, &request, &present)?;
     let present = groups::unfolded(&stack.name, &present);
     if request.services.iter().any(|spec| spec.networks.len() > 1) {
         let networks = client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;

@@ -1,6 +1,6 @@
 //! `cluster upgrade`: says which host is next, or upgrades one after the other over ssh.
 
-pub(super) mod notices;
+mod notices;
 
 use serde::Serialize;
 use shoal_client::{
@@ -8,10 +8,7 @@ use shoal_client::{
     endpoint::ssh::Destination,
     servers::{self, SSH_LABEL, Server},
 };
-use shoal_common::{
-    Level, NodeId,
-    port::{ExposedPort, Publish, PublishMode},
-};
+use shoal_common::{Level, NodeId};
 use shoal_flags::args::cluster::Upgrade;
 use shoal_proto::pb;
 use std::{
@@ -30,7 +27,7 @@ use crate::{
     out,
     table::upgrade::{Check, UpgradeRow, check},
 };
-use notices::{Answers, Notice};
+use notices::Notice;
 
 /// How long a host may take to come back, and the cluster to be ready for the next one.
 const HOST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -49,7 +46,8 @@ struct Report<'a> {
 
 pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
     if let Some(is_encrypted) = a.encrypted {
-        transport::choose_for_upgrade(client, is_encrypted).await?;
+        let request = pb::UpdateClusterRequest { encrypted: Some(is_encrypted), ..Default::default() };
+        client.control().update_cluster(request).await?;
     }
     if !a.package.is_empty() {
         return install(client, a).await;
@@ -79,14 +77,19 @@ pub(super) async fn run(client: &Client, a: &Upgrade) -> Result<(), Failure> {
 
 /// Why a cluster of this feature level cannot take a release of the level `next` host by host. Each release raises the level by one.
 fn skipped_release(level: u32, next: u32) -> Option<String> {
-    (next > level.saturating_add(1)).then(|| {
-        format!(
-            "the cluster is at feature level {level}, so level {next} would skip a release: go through each release in turn \
-             without downtime, or upgrade all managers together by hand and then the workers at once, with \
-             'install.sh --skip-releases'. If only a host that is gone holds the level back, remove it with 'shoal node rm' \
-             of the managers' own release"
-        )
-    })
+    if next <= level.saturating_add(1) {
+        return None;
+    }
+    let way = if level < Level::V0_5.0 && next > Level::V0_5.0 {
+        "go through each release in turn up to 0.5, with that release's client"
+    } else {
+        "go through each release in turn without downtime, or upgrade all managers together by hand and then the workers \
+         at once, with 'install.sh --skip-releases'"
+    };
+    Some(format!(
+        "the cluster is at feature level {level}, so level {next} would skip a release: {way}. If only a host that is gone \
+         holds the level back, remove it with 'shoal node rm' of the managers' own release"
+    ))
 }
 
 async fn examine(client: &Client) -> Result<Check, Failure> {
@@ -96,17 +99,7 @@ async fn examine(client: &Client) -> Result<Check, Failure> {
 }
 
 async fn ask_notices(client: &Client) -> Result<Vec<Notice>, Failure> {
-    let services = shoal_client::services::list(client, &[]).await?;
-    let request = pb::ListMountsRequest { services: notices::unnamed::concerned(&services) };
-    let mounts = client.control().list_mounts(request).await?.into_inner().mounts;
-    let level = Level(client.control().get_cluster(pb::GetClusterRequest {}).await?.into_inner().level());
-    let mut answers = Answers { services, mounts, ..Answers::default() };
-    if level < Level::V0_5 {
-        answers.nodes = shoal_client::nodes::list(client, &[]).await?;
-        answers.networks =
-            client.control().list_networks(pb::ListNetworksRequest::default()).await?.into_inner().networks;
-    }
-    Ok(notices::of_cluster(&answers))
+    Ok(notices::of_cluster(&shoal_client::services::list(client, &[]).await?))
 }
 
 fn print_notices(notices: &[Notice]) -> Result<(), Failure> {
@@ -133,17 +126,13 @@ async fn install(client: &Client, a: &Upgrade) -> Result<(), Failure> {
         }
         false => None,
     };
-    let mut all = staged(&up, &a.package, &idle_ports(client).await?, cluster.level()).await?;
-    let level = match confirm_ports(&all, a.yes) {
-        Ok(()) => one_by_one(client, &mut all, unlock_key.as_deref(), a.yes).await,
-        Err(failure) => Err(failure),
-    };
+    let mut all = staged(&up, &a.package, cluster.level()).await?;
+    let level = one_by_one(client, &mut all, unlock_key.as_deref(), a.yes).await;
     for server in all.values().filter(|server| server.needs_package) {
         server.clean().await;
     }
     let level = level?;
     out::line(format!("{} hosts run this package. The feature level is {level}.", all.len()))?;
-    notices::afterwards(Level(cluster.level()), Level(level)).into_iter().try_for_each(out::line)?;
     if down.is_empty() {
         return transport::await_switch(client).await;
     }
@@ -179,24 +168,14 @@ async fn leave_out(down: &[pb::Node], packages: &[PathBuf]) -> Result<(), Failur
     Ok(())
 }
 
-/// The ports in host mode of the services that have no task, and so no host.
-async fn idle_ports(client: &Client) -> Result<Vec<ExposedPort>, Failure> {
-    let services = shoal_client::services::list(client, &[]).await?;
-    let ports = services.iter().filter(|it| it.running == 0).flat_map(|it| &it.spec).flat_map(|it| &it.publish);
-    let ports = ports.filter_map(|it| Publish::try_from(it.clone()).ok());
-    let open = ports.filter(|it| it.mode == PublishMode::Host && it.host_ip.is_none_or(|ip| !ip.is_loopback()));
-    Ok(open.filter_map(|it| Some(ExposedPort { number: it.published?, protocol: it.protocol })).collect())
-}
-
 /// Checks the hosts, and sends them their packages. Returns them by their ids. `level` is the cluster's feature level.
 async fn staged(
     nodes: &[pb::Node],
     packages: &[PathBuf],
-    idle_ports: &[ExposedPort],
     level: u32,
 ) -> Result<BTreeMap<String, Server>, Failure> {
     let all =
-        servers::examine(nodes.iter().map(destination).collect::<Result<_, _>>()?, packages, idle_ports, ATTENDED)
+        servers::examine(nodes.iter().map(destination).collect::<Result<_, _>>()?, packages, ATTENDED)
             .await?;
     let problem = |(server, node): (&Server, &pb::Node)| {
         if servers::is_node(server, node) {
@@ -210,20 +189,6 @@ async fn staged(
     };
     servers::refuse(&all, all.iter().zip(nodes).filter_map(problem).collect()).await?;
     Ok(nodes.iter().map(|node| NodeId(node.id).to_string()).zip(all).collect())
-}
-
-/// Lists the ports that the hosts' firewalls will close. Each host closes them with its own upgrade, so the question comes first.
-fn confirm_ports(all: &BTreeMap<String, Server>, is_confirmed: bool) -> Result<(), Failure> {
-    let mut hosts: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for server in all.values() {
-        server.closing_ports.iter().for_each(|line| hosts.entry(line).or_default().push(server.to.to_string()));
-    }
-    if hosts.is_empty() {
-        return Ok(());
-    }
-    out::line("Published ports will obey the firewall of each host:")?;
-    hosts.iter().try_for_each(|(line, hosts)| out::row(format!("  - {}: {line}", hosts.join(", "))))?;
-    if is_confirmed { Ok(()) } else { confirm("These ports close unless you open them first.", "go on") }
 }
 
 /// Returns the cluster's feature level.
@@ -331,12 +296,8 @@ fn confirm_last(host: &str) -> Result<(), Failure> {
     let warning = format!(
         "{host} is the last host of the old feature level. After it, the level rises, and no host can go back."
     );
-    confirm(&warning, "upgrade it")
-}
-
-fn confirm(warning: &str, action: &str) -> Result<(), Failure> {
     if stdin().is_terminal() {
-        out::note(format!("{warning} Do you want to {action}? [y/N]"));
+        out::note(format!("{warning} Do you want to upgrade it? [y/N]"));
         if stdin()
             .lines()
             .next()
@@ -346,7 +307,7 @@ fn confirm(warning: &str, action: &str) -> Result<(), Failure> {
             return Ok(());
         }
     }
-    Err(Failure::new(Exit::NotConverged, format!("{warning} To {action}, run this command again with --yes.")))
+    Err(Failure::new(Exit::NotConverged, format!("{warning} To upgrade it, run this command again with --yes.")))
 }
 
 fn words(check: &Check) -> Result<(), Failure> {
@@ -382,8 +343,14 @@ mod tests {
 
     #[test]
     fn a_package_may_be_one_level_ahead_and_a_refusal_names_both_ways() {
-        assert_eq!([7, 8, 9].map(|next| skipped_release(8, next)), [None, None, None]);
-        let why = skipped_release(7, 9).unwrap();
+        assert_eq!([8, 9, 10].map(|next| skipped_release(9, next)), [None, None, None]);
+        let why = skipped_release(9, 11).unwrap();
         assert!(why.contains("each release in turn") && why.contains("all managers together"), "{why}");
+    }
+
+    #[test]
+    fn a_running_cluster_cannot_skip_release_0_5() {
+        let why = skipped_release(8, 10).unwrap();
+        assert!(why.contains("up to 0.5") && !why.contains("--skip-releases"), "{why}");
     }
 }

@@ -32,7 +32,6 @@ pub enum Purpose {
 }
 
 impl Purpose {
-    /// A server takes the first of these that the client offers. A host of 0.4 offers both of the first two for heartbeats.
     const ALL: [Self; 3] = [Self::Heartbeats, Self::Calls, Self::Raft];
 
     /// The ALPN name of this purpose. All of them speak HTTP/2.

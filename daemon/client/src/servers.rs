@@ -12,7 +12,6 @@ mod trial;
 
 use futures::{StreamExt as _, stream};
 use ipnet::IpNet;
-use shoal_common::port::ExposedPort;
 use shoal_common::{Name, node::Role};
 use shoal_proto::pb;
 use std::{
@@ -75,14 +74,13 @@ pub enum Error {
 pub async fn examine(
     all: Vec<Destination>,
     packages: &[PathBuf],
-    idle_ports: &[ExposedPort],
     attendance: Attendance,
 ) -> Result<Vec<Server>, Error> {
     let files = files(packages)?;
     let (mut servers, mut problems) = (Vec::<Server>::new(), Vec::new());
     for to in all {
         attendance.note(&format!("checking {to}"));
-        match Server::examine(to, &files, idle_ports, attendance).await {
+        match Server::examine(to, &files, attendance).await {
             Ok(server) => servers.push(server),
             Err(problem) => problems.push(problem),
         }

@@ -218,12 +218,7 @@ async fn greet(
     })?;
     let mut authority = CertificateAuthorityClient::new(channel);
     let answer = authority.join(pb::JoinRequest { secret: token.secret.clone(), ..Default::default() }).await;
-    match answer {
-        Ok(addresses) => Ok((authority, addresses.into_inner())),
-        // A manager of 0.4 misses the description.
-        Err(status) if status.code() == Code::InvalidArgument => Ok((authority, pb::Certificate::default())),
-        Err(status) => Err(refusal(remote, &status)),
-    }
+    Ok((authority, answer.map_err(|status| refusal(remote, &status))?.into_inner()))
 }
 
 /// Names the remote host, because its message may say "this host" and mean itself.

@@ -26,11 +26,7 @@ pub(crate) fn key(
     role: pb::Role,
     address: SocketAddr,
 ) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
-    let purpose = match role {
-        // A manager of 0.4 names no role, but has only one token for each.
-        pb::Role::Unspecified => token.to_string(),
-        pb::Role::Worker | pb::Role::Manager => format!("{} {}", token.ca, role.as_str_name()),
-    };
+    let purpose = format!("{} {}", token.ca, role.as_str_name());
     let token = CaDigest::of(purpose.as_bytes()).to_string();
     // A file that cannot be parsed is replaced.
     let kept = durable::read(path)?.and_then(|bytes| serde_json::from_slice::<Joining>(&bytes).ok());

@@ -5,7 +5,7 @@
 //! change ties to the node stays, because nobody was told that it would stop.
 
 use shoal_common::{
-    Level, NodeId,
+    NodeId,
     task::{DesiredState, Slot, TaskState},
 };
 use shoal_state::{Command, Node, State, Task, TaskChange};
@@ -55,8 +55,7 @@ pub fn starts_once(state: &State, task: &Task) -> bool {
 /// worker, so an update, a rollback and a restore replace it like any other.
 pub(crate) fn is_lone_run(state: &State, task: &Task) -> bool {
     let service = state.services.get(&task.service);
-    state.level >= Level::V0_5
-        && task.node.is_some()
+    task.node.is_some()
         && service.is_some_and(|it| it.spec.may_be_migration() && it.spec_version == task.spec_version)
         && !state.may_have_snapshots(&task.slot_name())
 }

@@ -2,7 +2,7 @@
 //! below a guarded one.
 
 use shoal_common::{
-    Level, Name, label,
+    Name, label,
     port::{Protocol, Publish, PublishMode},
     route::{Guard, Route, is_below, nearest},
     service::ServiceSpec,
@@ -25,7 +25,7 @@ pub fn refusal(before: &State, after: &State, command: &Command) -> Option<Strin
         }
         _ => return None,
     };
-    if before.level < Level::V0_5 || !after.has_routes() {
+    if !after.has_routes() {
         return None;
     }
     let after = after.once_pruned();
@@ -103,8 +103,8 @@ pub fn of_rollback(before: &State, after: &State) -> Option<String> {
             )
         })
     };
-    let changed = before.services.diff(&after.services).filter_map(|row| sides(&row)[1]);
-    changed.filter(|_| before.level >= Level::V0_5).find_map(|service| reopened(&service.spec))
+    let mut changed = before.services.diff(&after.services).filter_map(|row| sides(&row)[1]);
+    changed.find_map(|service| reopened(&service.spec))
 }
 
 /// Whether these are one service, or of one stack.

@@ -131,22 +131,6 @@ fn passed_over<'a>(state: &'a State, service: &Service) -> impl Iterator<Item = 
     })
 }
 
-/// Warns of the data that tasks have kept so far, if a deploy with Swarm's meaning is about to end that. It does below level 9.
-pub fn of_discarding(state: &State, spec: &ServiceSpec) -> Vec<String> {
-    let claims = state.claims_of_service(&spec.name).filter(|claim| claim.is_unnamed() && claim.counts_for(spec));
-    let warning = |claim| {
-        let (path, data) = (state.claim_target(claim)?, claim.data.as_ref()?);
-        Some(format!(
-            "the next task of {} starts without the data in {path}, as in Swarm. That stays in {} on {}: to go on \
-             with it, mount it there by its name",
-            claim.of,
-            data.storage.described(),
-            data.host
-        ))
-    };
-    claims.filter_map(warning).collect()
-}
-
 /// The paths with data that the service's snapshots lack, each with what is behind it. `counts` tells which fates count.
 fn left_out(state: &State, service: &Service, counts: impl Fn(Fate) -> bool) -> BTreeSet<String> {
     let mounts = reported(state, service).filter(|(task, mount, fate)| counts(*fate) && holds_data(task, mount));

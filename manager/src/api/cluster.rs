@@ -2,7 +2,7 @@
 
 use data_encoding::HEXLOWER;
 use ipnet::Ipv4Net;
-use shoal_common::{Invalid, Level, Timestamp, UnlockKey, node::Role, proxy::ProxySettings};
+use shoal_common::{Invalid, Timestamp, UnlockKey, node::Role, proxy::ProxySettings};
 use shoal_proto::{convert::enumerated, pb};
 use shoal_rt::{JoinToken, clock, token::CaDigest};
 use shoal_state::{
@@ -168,8 +168,7 @@ pub(super) async fn join_token(
     asked: pb::GetJoinTokenRequest,
 ) -> Result<pb::GetJoinTokenReply, Refusal> {
     let role = enumerated::<pb::Role, Role>("role", asked.role)?;
-    let level = manager.consensus.read().await?.level;
-    let end = token_end(level, asked.ttl_ms.map(Duration::from_millis), clock::now())?;
+    let end = token_end(asked.ttl_ms.map(Duration::from_millis), clock::now())?;
     if asked.rotate {
         let secret = JoinToken::new_secret();
         write(manager, caller, new_request(), Command::RotateJoinToken { role, secret }).await?;
@@ -191,16 +190,13 @@ pub(super) async fn join_token(
     })
 }
 
-/// When a new join token ends. The hosts of release 0.4 know no tokens that do.
-fn token_end(level: Level, ttl: Option<Duration>, now: Timestamp) -> Result<Option<Timestamp>, Invalid> {
+/// When a new join token ends.
+fn token_end(ttl: Option<Duration>, now: Timestamp) -> Result<Option<Timestamp>, Invalid> {
     const TTL_MAX: Duration = Duration::from_hours(10 * 365 * 24);
     match ttl {
-        None => Ok((level >= Level::V0_5).then(|| JoinToken::default_end(now))),
+        None => Ok(Some(JoinToken::default_end(now))),
         Some(Duration::ZERO) => Ok(None),
         Some(ttl) if ttl > TTL_MAX => Err(Invalid::new("ttl", format!("{ttl:?}"), "at most ten years, or 0 for ever")),
-        Some(ttl) if level < Level::V0_5 => {
-            Err(Invalid::because("ttl", format!("{ttl:?}"), "tokens expire only once all hosts run release 0.5"))
-        }
         Some(ttl) => Ok(Some(now + ttl)),
     }
 }

@@ -10,9 +10,7 @@ use shoal_common::{
 };
 use shoal_control::{Intent, Rollback, check_spare_capacity, sharers, sharing, uneven::steps};
 use shoal_proto::{Call, convert::service_spec, pb};
-use shoal_rt::clock;
 use shoal_state::{Command, Rejection, Reply, Service, State};
-use std::time::Duration;
 
 use super::{
     caller::{Caller, CallerState},
@@ -23,10 +21,6 @@ use crate::{Manager, refusal::Refusal, schedule};
 
 /// How often an update without a version is tried while others change the service.
 const ANY_VERSION_TRIES: u32 = 5;
-/// The first revision whose clients say that a rollback is automatic, and name all services of a one-off's file.
-pub(super) const NAMES_INTENT: u32 = 5;
-/// How long after the last step of an update the `up` of 0.4 may still take it back.
-const GOES_BACK_WITHIN: Duration = Duration::from_secs(15 * 60);
 
 pub(super) async fn create(
     manager: &Manager,
@@ -96,7 +90,7 @@ pub(super) async fn update(
         let of_sharers = if rollback { Vec::new() } else { sharers::label_service(&mut spec, state) };
         let mut warnings = [of_sharers, warnings(state, &spec, Some(&service.spec))].concat();
         let command = Command::UpdateService { service: service.id, version, spec, rollback };
-        warnings.extend(consequences::check_with(state, caller, &command, &intent(&asked, service))?);
+        warnings.extend(consequences::check_with(state, caller, &command, &intent(&asked))?);
         Ok((command, warnings))
     };
     let tries = if asked.version == 0 { ANY_VERSION_TRIES } else { 1 };
@@ -123,13 +117,8 @@ fn drop_later_paths(spec: &mut pb::ServiceSpec) {
     }
 }
 
-fn intent(asked: &pb::UpdateServiceRequest, service: &Service) -> Intent {
-    let may_be_of_up = || {
-        let last_step = service.update.as_ref().map_or(service.updated, |it| it.since.max(service.updated));
-        setting::is_of_up(&service.spec.labels) && clock::now().since(last_step) < GOES_BACK_WITHIN
-    };
-    let is_automatic = asked.is_automatic || (asked.revision < NAMES_INTENT && may_be_of_up());
-    let rollback = asked.rollback.then_some(if is_automatic { Rollback::Automatic } else { Rollback::Manual });
+fn intent(asked: &pb::UpdateServiceRequest) -> Intent {
+    let rollback = asked.rollback.then_some(if asked.is_automatic { Rollback::Automatic } else { Rollback::Manual });
     Intent { unmounted: asked.unmounted.iter().cloned().collect(), rollback, ..Intent::default() }
 }
 

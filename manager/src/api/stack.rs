@@ -1,7 +1,7 @@
 //! Deploys, lists, rolls back and removes stacks.
 
 use shoal_common::{
-    Invalid, Level, Name, NetworkId, NodeId,
+    Invalid, Name, NetworkId, NodeId,
     copy::CopyPath,
     docker_socket::DockerSocket,
     file::{Content, FileKind},
@@ -67,9 +67,7 @@ pub(super) async fn deploy(
     let of_policies = shoal_diagnosis::policy::warnings::of_stack(state.whole(), state.rights(), &spec);
     let of_names = shoal_diagnosis::names::of_stack(state.whole(), state.rights(), &name, &spec);
     let of_snapshots = own().flat_map(|spec| shoal_diagnosis::snapshots::warnings::of_service(state.whole(), spec));
-    let discarding = own().filter(|_| state.level < Level::V0_5 && unnamed == Some(UnnamedVolumes::Discard));
     let mut warnings: Vec<String> = shared
-        .chain(discarding.flat_map(|spec| shoal_diagnosis::mounts::of_discarding(&state, spec)))
         .chain(own().filter_map(DockerSocket::note))
         .chain(of_sharers)
         .chain(of_snapshots)
@@ -94,9 +92,7 @@ pub(super) async fn deploy(
 }
 
 fn intent(asked: &pb::DeployStackRequest) -> Result<Intent, Invalid> {
-    // For a one-off command, the client of 0.4 does not name all services of its file.
-    let names_all = !asked.is_for_one_off || asked.revision >= service::NAMES_INTENT;
-    let part = match asked.is_partial && !asked.prune && names_all {
+    let part = match asked.is_partial && !asked.prune {
         true => Some((asked.name.parse()?, asked.services.iter().flat_map(|it| it.name.parse()).collect())),
         false => None,
     };
@@ -272,9 +268,7 @@ fn releases(state: &State, name: &Name, stack: &Stack) -> Vec<pb::Release> {
 fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> Result<StackSpec, Refusal> {
     asked.complete(|name| state.find_service(name).map(|service| service.spec.clone().into()));
     let mut networks = Vec::new();
-    for mut network in asked.networks {
-        // Hosts of 0.4 could not read them, and the file works without.
-        network.spared.retain(|_| state.level >= Level::V0_5);
+    for network in asked.networks {
         networks.push(network_spec(network, |name| Ok::<_, Refusal>(find::node(state, name)?.id))?);
     }
     let file = |file: pb::StackFile| -> Result<FileSpec, Invalid> {
@@ -325,6 +319,11 @@ fn spec(state: &CallerState, mut asked: pb::DeployStackRequest, on: NodeId) -> R
     let is_deployed = |name: &&String| services.iter().any(|it| it.spec.name.as_str() == *name);
     let recreated = asked.recreated.iter().filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
     let renewed = asked.renewed.iter().filter(is_deployed).map(|name| name.parse()).collect::<Result<_, _>>()?;
+    // Without rules, the files would replace those that `x-shoal-keep` protects.
+    if let Some(copy) = asked.copies.iter().find(|copy| copy.rules.is_none()) {
+        let reason = "it has no rules for the merge; deploy with the client of Shoal 0.5 or later";
+        return Err(Invalid::because("copies", &copy.upload, reason).into());
+    }
     let copies = asked.copies.into_iter().map(sent).collect::<Result<_, _>>()?;
     let project = asked.project.map(TryInto::try_into).transpose()?;
     Ok(StackSpec {

@@ -114,7 +114,6 @@ impl CertificateAuthority for Authority {
         claims::check(&state, same, from.ip(), &description).map_err(refused)?;
         state.admits(&description).map_err(refused)?;
         super::tunnels::check_joining(&state, r.is_direct.then_some(from.ip()), &description).map_err(refused)?;
-        let description = description.at_level(state.level);
 
         let hostname = description.hostname.clone();
         if role == Role::Manager || claims::is_unproven(from.ip(), &description) {

@@ -41,12 +41,11 @@ pub(crate) fn check_joining(state: &State, from: Option<IpAddr>, description: &N
 }
 
 /// The description that the managers record for a session from this address.
-pub(crate) fn of_session(state: &State, node: &Node, from: IpAddr, description: NodeDescription) -> NodeDescription {
+pub(crate) fn of_session(node: &Node, from: IpAddr, mut description: NodeDescription) -> NodeDescription {
     let is_translated = node.role == Role::Worker && is_foreign(from.to_canonical(), &description);
     // Another manager may see the host without a router between them.
     let old = &node.description;
     let was_translated = old.is_behind_nat() && (old.vtep, old.boot_id) == (description.vtep, description.boot_id);
-    let mut description = description.at_level(state.level);
     if let Some(tunnel) = &mut description.tunnel {
         tunnel.peer.is_behind_nat = is_translated || was_translated;
     }
@@ -82,9 +81,9 @@ mod tests {
         let why = check_joining(&state, Some(router), &said).unwrap_err().to_string();
         assert!(why.contains("cluster update --encrypted"), "{why}");
         assert_eq!([Some(own), None].map(|from| check_joining(&state, from, &said)), [Ok(()), Ok(())]);
-        let is_marked = |node: &Node| of_session(&state, node, own, said.clone()).is_behind_nat();
+        let is_marked = |node: &Node| of_session(node, own, said.clone()).is_behind_nat();
         assert!(!is_marked(&node));
-        node.description = of_session(&state, &node, router, said.clone());
+        node.description = of_session(&node, router, said.clone());
         assert!(is_marked(&node));
         node.description.boot_id = Some(7);
         assert!(!is_marked(&node));

@@ -464,7 +464,7 @@ async fn describe(
         state = manager.consensus.read().await.map_err(refused)?;
     }
     let known = state.nodes.get(&node).ok_or_else(|| removed(node))?;
-    let description = tunnels::of_session(&state, known, from.ip(), description);
+    let description = tunnels::of_session(known, from.ip(), description);
     if known.description == description && known.restarts.is_none() {
         return Ok(());
     }

@@ -4,7 +4,7 @@
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use shoal_common::{
-    Level, LogIndex, ServiceId, TaskId, Timestamp,
+    LogIndex, ServiceId, TaskId, Timestamp,
     route::{RouteCheck, is_page_found},
 };
 use shoal_control::release::{self, Answers, Comparison, OLD_TASK_TIMEOUT};
@@ -101,7 +101,7 @@ impl Followed<'_> {
                 (false, false) => join_all(asked).await.into_iter().flatten().collect(),
                 (false, true) => return,
             };
-            let found = answers.iter().filter(|it| it.1 && state.level >= Level::V0_5).map(|it| it.0.clone()).collect();
+            let found = answers.iter().filter(|it| it.1).map(|it| it.0.clone()).collect();
             let routes = answers.into_iter().map(|it| it.0).collect();
             let noted = TaskChange::NoteAnswered { service: service.id, started: self.key.2, routes, found };
             if self.propose(vec![noted]).await {
@@ -127,7 +127,6 @@ impl Followed<'_> {
                 statuses.push(status.filter(|_| !address.contains('/')).map_or(0, u32::from));
             }
         }
-        // A host of 0.4 sends no statuses.
         let is_found = |nth: usize| statuses.get(nth).copied().is_some_and(is_page_found);
         let answered = addresses.into_iter().zip(passed).enumerate().filter(|(_, (_, has_passed))| *has_passed);
         answered.map(|(nth, (address, _))| (address, is_found(nth))).collect()

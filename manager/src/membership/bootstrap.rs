@@ -2,7 +2,7 @@
 
 use ipnet::{Ipv4Net, Ipv6Net};
 use shoal_common::{
-    Level, LogIndex, NodeId,
+    LogIndex, NodeId,
     node::{Availability, NodeDescription, Role},
     snapshot::Access,
 };
@@ -152,7 +152,7 @@ pub async fn found(raft_dir: &Path, founding: Founding, heartbeat: Heartbeat) ->
         data_path_port: founding.data_path_port,
     };
     let credentials = Credentials::new(own_identity(&settings, FIRST)?);
-    let [worker_token, manager_token] = tokens(&credentials, &settings, founding.description.level);
+    let [worker_token, manager_token] = tokens(&credentials, &settings);
     let incarnation = create(raft_dir, &credentials, founding.incarnation).await?;
     let manager = open(raft_dir, credentials, incarnation, LogIndex(0), heartbeat).await?;
     let control_addr = founding.description.control_addr;
@@ -184,9 +184,9 @@ pub fn renewed(manager: &Manager) -> Option<Result<Identity, Error>> {
 }
 
 /// The join tokens for workers and for managers.
-fn tokens(credentials: &Credentials, settings: &ClusterSettings, level: Level) -> [JoinToken; 2] {
+fn tokens(credentials: &Credentials, settings: &ClusterSettings) -> [JoinToken; 2] {
     let ca = CaDigest::of(&credentials.current().ca);
-    let end = (level >= Level::V0_5).then(|| JoinToken::default_end(clock::now()));
+    let end = Some(JoinToken::default_end(clock::now()));
     [&settings.worker_join_secret, &settings.manager_join_secret].map(|secret| JoinToken::issue(ca, secret, end))
 }
 
@@ -204,7 +204,7 @@ pub async fn continue_alone(
     let owner = owner(credentials, incarnation);
     let state = shoal_raft::continue_alone(raft_dir, owner, control_addr, change).await??;
     let cluster = state.cluster.as_ref().ok_or(Rejection::NotInitialised)?;
-    Ok(tokens(credentials, &cluster.settings, state.level))
+    Ok(tokens(credentials, &cluster.settings))
 }
 
 /// A backup, converted to the state of a new first manager.
@@ -252,7 +252,7 @@ pub async fn restore(
     let Restoring { node, control_addr, state, .. } = restoring;
     let trust = state.cluster.as_ref().map(|cluster| cluster.trust.clone()).unwrap_or_default();
     let credentials = Credentials::new(own_identity(&settings, node)?.trusting(&trust));
-    let [worker_token, manager_token] = tokens(&credentials, &settings, state.level);
+    let [worker_token, manager_token] = tokens(&credentials, &settings);
     let incarnation = create(raft_dir, &credentials, incarnation).await?;
     let owner = owner(&credentials, incarnation.clone());
     shoal_raft::continue_alone(raft_dir, owner, control_addr, move |_| Ok::<_, Rejection>(state)).await??;

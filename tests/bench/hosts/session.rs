@@ -174,7 +174,7 @@ impl Host {
     async fn assignments(&self, mut client: DispatcherClient<Channel>) -> Result<(), Status> {
         let (have_generation, have_digest) = self.held().known();
         let description = Some(self.description.clone().into());
-        let request = pb::AssignmentsRequest { description, have_generation, have_digest, takes_patches: true };
+        let request = pb::AssignmentsRequest { description, have_generation, have_digest };
         let mut stream = client.assignments(request).await?.into_inner();
         let mut joined = Joined::default();
         while let Some(message) = stream.message().await? {

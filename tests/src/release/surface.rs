@@ -5,14 +5,10 @@ use std::{collections::BTreeSet, fs, path::Path, process::Command};
 use anyhow::{Context as _, ensure};
 use protox::prost_reflect::{Cardinality, FieldDescriptor, Kind};
 
-/// The promises that this release gives up on purpose, all of them about the rotation of the tunnels' keys. They are lines of
-/// `api.txt` and `commands.txt`, or a command of `outputs.json` with a field of its output.
+/// The promises that a release has given up on purpose. They are lines of `commands.txt` or of the last release's `api.txt`, or a
+/// command of `outputs.json` with a field of its output.
 pub const REMOVED: &[&str] = &[
-    "field GetClusterReply.key_life_ms = 17 uint64",
-    "field GetClusterReply.keys_since_ms = 18 uint64",
-    "field InitRequest.key_life_ms = 7 uint64",
-    "field TunnelKeys.keys = 1 map<uint64, bytes>",
-    "rpc NodePeers.ExchangeKeys(TunnelKeys) TunnelKeys",
+    "field AssignmentsRequest.takes_patches = 4 bool",
     "shoal init --key-life VALUE",
     "shoal swarm init --key-life VALUE",
     "info /Swarm/Cluster/KeyLifeSeconds",

@@ -8,7 +8,7 @@ use crate::fixture::{
 use shoal_common::port::Protocol;
 use shoal_plan::{
     HostFacts, Ns, desired,
-    firewall::closed_ports,
+    firewall::{ClosedPorts, closed_ports},
     nft::{Admission, Ip},
     plan,
 };
@@ -130,11 +130,9 @@ async fn each_table_of_iptables_that_can_refuse_a_client_counts() {
         iptables-nft -A INPUT -p udp --sport 67 --dport 68 -j ACCEPT; iptables-nft -P INPUT DROP";
     a.run(Ns::Host, &format!("set -e; {rules}"));
     let (tables, port) = (a.kernel.foreign_rules().await.unwrap(), (Ip::V4, Protocol::Udp, None, 53));
-    let open = |program| {
-        format!("port 53/udp will close on wire0; to keep it open: {program} -I INPUT -p udp --dport 53 -j ACCEPT")
-    };
+    let open = |program| format!("{program} -I INPUT -p udp --dport 53 -j ACCEPT");
     assert_eq!(
-        Vec::from_iter(closed_ports(&tables, [port], &inlets, true).iter().map(ToString::to_string)),
+        Vec::from_iter(closed_ports(&tables, [port], &inlets, true).iter().map(ClosedPorts::opening)),
         ["iptables", "iptables-legacy -t mangle"].map(open)
     );
 }

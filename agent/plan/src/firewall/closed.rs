@@ -5,7 +5,6 @@ use ipnet::IpNet;
 use shoal_common::LinkName;
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
     net::IpAddr,
     ops::RangeInclusive,
 };
@@ -116,15 +115,6 @@ impl ClosedPorts {
     }
 }
 
-/// As a forecast: `port 6379/tcp will close on eth0; to keep it open: ufw allow 6379/tcp`.
-impl fmt::Display for ClosedPorts {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verb = if self.closure.certain.is_empty() { "may close to some clients" } else { "will close" };
-        let links = Vec::from_iter(self.closure.links.iter().map(LinkName::as_str)).join(", ");
-        write!(f, "port {}/{} {verb} on {links}; to keep it open: {}", self.range('-'), self.transport, self.opening())
-    }
-}
-
 /// Whether the first packet of a client has to pass these tables before it is translated. After the translation, a rule of
 /// `prerouting` would not see the published port either.
 pub fn judges_clients(tables: &[Ruleset]) -> bool {
@@ -225,6 +215,13 @@ mod tests {
         assert_eq!(found, [("eth1".parse().unwrap(), [(Ip::V4, Protocol::Tcp, 80)].into())].into());
     }
 
+    fn shown(closed: &ClosedPorts) -> String {
+        let verb = if closed.closure.certain.is_empty() { "may close to some clients" } else { "will close" };
+        let links = Vec::from_iter(closed.closure.links.iter().map(LinkName::as_str)).join(", ");
+        let (ports, opening) = (closed.range('-'), closed.opening());
+        format!("port {ports}/{} {verb} on {links}; to keep it open: {opening}", closed.transport)
+    }
+
     #[test]
     fn each_closed_port_is_listed_with_its_links_and_the_line_that_opens_it() {
         let inlets = [("eth0", "192.0.2.1/24"), ("eth1", "10.0.0.1/24")];
@@ -261,7 +258,7 @@ mod tests {
             let saved = format!("*filter\n:INPUT {policy} [0:0]\n:OUTPUT ACCEPT [0:0]\n{rules}\nCOMMIT\n");
             let tables = [Ruleset::of_saved("filter of iptables-legacy".to_owned(), Ip::V4, &saved)];
             let found = closed_ports(&tables, ports.map(|(at, port)| (Ip::V4, Protocol::Tcp, at, port)), &inlets, true);
-            assert_eq!(Vec::from_iter(found.iter().map(ToString::to_string)), expected, "{rules}");
+            assert_eq!(Vec::from_iter(found.iter().map(shown)), expected, "{rules}");
         }
     }
 }

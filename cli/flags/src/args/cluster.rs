@@ -140,10 +140,10 @@ pub struct Upgrade {
     /// repeatable
     #[arg(long, value_name = "PATH", conflicts_with_all = ["check", "format"])]
     pub package: Vec<PathBuf>,
-    /// Do not ask before ports close, or before the last host, after which there may be no way back
+    /// Do not ask before the last host, after which there may be no way back
     #[arg(short, long, requires = "package")]
     pub yes: bool,
-    /// =false keeps a cluster of release 0.4 plain; otherwise it encrypts everything between its hosts after the last one
+    /// The same as 'cluster update --encrypted'
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true", conflicts_with = "check")]
     pub encrypted: Option<bool>,
     #[command(flatten)]

@@ -1,20 +1,13 @@
 //! Deploys each [`Group`] of a file as one service. Until the request is sent, its members count as services of their own.
 
-use shoal_client::Client;
-use shoal_common::{
-    Invalid, label,
-    service::{NO_NETWORK, service_name},
-};
+use shoal_common::{Invalid, label, service::service_name};
 use shoal_compose::{Group, Stack, unfold};
 use shoal_flags::service::Spec;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
 
 use super::files::failed;
-use crate::{
-    command::transport::require_level,
-    failure::{Exit, Failure},
-};
+use crate::failure::{Exit, Failure};
 
 /// The cluster's services, with one for each member of a group of this stack.
 pub(super) fn unfolded(stack: &str, present: &[pb::Service]) -> Vec<pb::Service> {
@@ -69,25 +62,9 @@ fn moved_member(stack: &Stack, request: &pb::DeployStackRequest, spec: &pb::Serv
     })
 }
 
-/// Refuses a request after which a program would run twice, or run beside its VPN. Also one with
-/// settings that a manager of release 0.4 would ignore.
-pub(super) async fn check(
-    client: &Client,
-    stack: &Stack,
-    request: &pb::DeployStackRequest,
-    present: &[pb::Service],
-) -> Result<(), Failure> {
-    let attachments = || request.services.iter().flat_map(|it| &it.networks);
+/// Refuses a request after which a program would run twice, or run beside its VPN.
+pub(super) fn check(stack: &Stack, request: &pb::DeployStackRequest, present: &[pb::Service]) -> Result<(), Failure> {
     let is_sent = |name: &str| request.services.iter().any(|it| it.name == name);
-    let new_keys = [
-        ("network_mode: service:", stack.groups.iter().any(|it| is_sent(&it.main().name))),
-        ("network_mode: none", attachments().any(|it| it.network == NO_NETWORK)),
-        ("mac_address", attachments().any(|it| !it.mac.is_empty())),
-        ("x-shoal-hosts", request.networks.iter().any(|it| !it.hosts.is_empty())),
-    ];
-    if let Some((key, _)) = new_keys.iter().find(|(_, is_used)| *is_used) {
-        require_level(client, &format!("`{key}` works only")).await?;
-    }
     let specs = || present.iter().flat_map(|it| &it.spec);
     let own = specs().filter(|it| it.labels.get(label::STACK) == Some(&stack.name));
     let mut dropped = own.filter(|spec| !request.prune && !is_sent(&spec.name));

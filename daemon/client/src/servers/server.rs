@@ -1,7 +1,6 @@
 //! One server, as root sees it through ssh: what it has, and the installation of Shoal's package.
 
 use ipnet::IpNet;
-use shoal_common::port::ExposedPort;
 use shoal_proto::pb;
 use std::{io, net::IpAddr, path::PathBuf, process::ExitStatus};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
@@ -26,7 +25,6 @@ const ADMIT: &str = include_str!("admit.sh");
 const HOST_FACTS: &str = r#"! is_member || echo "fact member yes"; echo "fact advertises $(setting advertise-addr '')"
 "#;
 const PACKAGE_FACTS: &str = r#"echo "fact level $level"; ! runs_package || echo "fact runs yes"; echo "fact held $(apt-mark showhold shoal)"
-echo "$closing" | sed 's/^/fact closing /'
 "#;
 /// Prints an id that differs after each start of the daemon.
 const START_FACT: &str = "echo \"fact start $(systemctl show --property InvocationID --value shoal)\"\n";
@@ -73,8 +71,6 @@ pub struct Server {
     pub needs_package: bool,
     /// The highest feature level that the package knows, if one was named.
     pub package_level: Option<u32>,
-    /// A line for each range of published ports that its firewall will close under the package.
-    pub closing_ports: Vec<String>,
     /// Identifies the run of its daemon at the time when that was found to be of the package's build.
     start: String,
     attendance: Attendance,
@@ -90,20 +86,13 @@ impl Server {
             member: None,
             needs_package: false,
             package_level: None,
-            closing_ports: Vec::new(),
             start: String::new(),
             attendance,
         }
     }
 
-    /// Checks that Shoal can run there, and sends the first of the packages that fits. It changes nothing else. `idle_ports`
-    /// count for [`Self::closing_ports`], although no task has them now.
-    pub async fn examine(
-        to: Destination,
-        packages: &[PathBuf],
-        idle_ports: &[ExposedPort],
-        attendance: Attendance,
-    ) -> Result<Self, Error> {
+    /// Checks that Shoal can run there, and sends the first of the packages that fits. It changes nothing else.
+    pub async fn examine(to: Destination, packages: &[PathBuf], attendance: Attendance) -> Result<Self, Error> {
         let mut server = Self::new(to, attendance).await;
         let script = [FACTS, INSTALL, HOST_FACTS].concat();
         let said = server.run("cannot be used", "sh -s -- --check", script.as_bytes()).await?;
@@ -134,7 +123,7 @@ impl Server {
                 return Err(server.refused("needs Debian with systemd for a package; or install Shoal there yourself"));
             }
             (_, Some(architecture)) => {
-                let tried = server.try_package(packages, architecture, idle_ports).await;
+                let tried = server.try_package(packages, architecture).await;
                 if !server.needs_package {
                     server.clean().await;
                 }
@@ -157,16 +146,12 @@ impl Server {
         &mut self,
         packages: &[PathBuf],
         architecture: &str,
-        idle_ports: &[ExposedPort],
     ) -> Result<(), Error> {
         let is_installed = self.stage(packages, architecture).await?;
-        let idle_ports =
-            format!("idle_ports='{}'\n", Vec::from_iter(idle_ports.iter().map(ToString::to_string)).join(" "));
         let (line, script) =
-            (format!("sh -s -- --check {STAGED}"), [&idle_ports, INSTALL, PACKAGE_FACTS, START_FACT].concat());
+            (format!("sh -s -- --check {STAGED}"), [INSTALL, PACKAGE_FACTS, START_FACT].concat());
         let said = self.run("cannot use the package", &line, script.as_bytes()).await?;
         self.package_level = facts(&said, "level").next().and_then(|level| level.parse().ok());
-        self.closing_ports = facts(&said, "closing").map(str::to_owned).collect();
         let needs_package = !is_installed || facts(&said, "runs").next().is_none();
         if needs_package && facts(&said, "held").next().is_some() {
             return Err(self.refused("has a hold on the package: run 'apt-mark unhold shoal' there"));

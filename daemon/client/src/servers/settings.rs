@@ -42,7 +42,7 @@ impl Settings {
 
     /// Why the cluster of an earlier run cannot be continued. A run that chooses no pools accepts any.
     pub(super) fn conflict(&self, cluster: &pb::GetClusterReply) -> Option<String> {
-        if cluster.encrypted != self.is_encrypted && cluster.level() >= shoal_common::Level::V0_5.0 {
+        if cluster.encrypted != self.is_encrypted {
             return Some(format!(
                 "is in a cluster with the other transport: give --encrypted={}, or run 'shoal cluster update --encrypted={}' first",
                 cluster.encrypted, self.is_encrypted

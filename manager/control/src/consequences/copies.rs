@@ -1,21 +1,7 @@
 //! Changes of writable copies that only their clients would otherwise refuse.
 
 use shoal_common::{Invalid, service::Mount};
-use shoal_state::{
-    Service, State,
-    table::{key_of, sides},
-};
-
-/// Refuses files from the client of release 0.4, which does not know `x-shoal-keep`, for a copy with kept paths.
-pub(super) fn of_earlier_client(before: &State, after: &State) -> Option<Invalid> {
-    before.copies.diff(&after.copies).find_map(|row| {
-        let [Some(old), Some(new)] = sides(&row) else { return None };
-        let kept = old.released.rules.as_ref()?.kept.first().filter(|_| new.released.rules.is_none())?;
-        let why =
-            format!("this client would replace the kept {kept:?}; deploy with the client of the cluster's release");
-        new.released.statuses.as_ref().map(|_| Invalid::because("volume", &key_of(&row).volume, why))
-    })
-}
+use shoal_state::{Service, State};
 
 /// Refuses a new one-off command that would change the files of a service. That would be a release without its jobs.
 pub(super) fn of_one_off(new: &Service, [before, after]: [&State; 2]) -> Option<Invalid> {

@@ -56,9 +56,6 @@ impl Consequences {
             let [old, Some(new)] = sides(&row) else { continue };
             split::check(old, new, after, &mut found);
             found.refusals.extend(copies::of_one_off(new, [before, after]).filter(|_| old.is_none()));
-            // From level 9 on, `apply` has refused this already.
-            let unmet = after.check_fixed(new, old.map(|it| &it.spec)).err();
-            found.refusals.extend(unmet.map(|why| Invalid::because("networks", &new.spec.name, why.to_string())));
             found.warnings.extend(networks::of_ports(old.map(|it| &it.spec), &new.spec, after));
             found.warnings.extend(fits_nowhere(old, new, after));
             found.warnings.extend(freezes_with_a_manager(old, new, after));
@@ -91,7 +88,6 @@ impl Consequences {
                 [_, None] => {}
             }
         }
-        found.refusals.extend(intent.rollback.is_none().then(|| copies::of_earlier_client(before, after)).flatten());
         found.warnings.extend(networks::of_changes(before, after));
         deployed.iter().for_each(|stack| writers::check(stack, before, after, intent, &mut of_data));
         if intent.rollback.is_some() {

@@ -4,7 +4,7 @@
 //! Only services that begin to share get the label [`ONE_HOST`], so nothing moves that runs. `up` sets its labels itself.
 
 use shoal_common::{
-    Level, Name, label,
+    Name, label,
     service::{ContainerSpec, EndpointMode, Mode, Mount, ServiceSpec},
     setting::{ONE_HOST, is_of_up},
 };
@@ -39,8 +39,7 @@ pub fn label_file(specs: &mut [&mut ServiceSpec], state: &State) -> Vec<String> 
 /// The same for Docker's clients, which send a file service by service, in any order. The rest of the file may still show
 /// that the services belong apart, so this label is only inferred: see [`may_be_tied`].
 pub fn label_service(spec: &mut ServiceSpec, state: &State) -> Vec<String> {
-    let is_open = state.level >= Level::V0_5
-        && spec.labels.contains_key(label::STACK_IMAGE)
+    let is_open = spec.labels.contains_key(label::STACK_IMAGE)
         && spec.one_off_of().is_none()
         && !is_of_up(&spec.labels)
         && !ONE_HOST.is_on(&spec.labels);

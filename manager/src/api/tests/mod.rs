@@ -50,6 +50,14 @@ async fn a_call_waits_while_the_daemon_still_reads_its_log() {
 }
 
 #[tokio::test]
+async fn files_without_rules_for_their_merge_are_refused() {
+    let stage = Stage::set().await;
+    let copies = vec![pb::SentFiles::default()];
+    let request = pb::DeployStackRequest { name: "shop".to_owned(), copies, ..Default::default() };
+    refused(stage.control.deploy_stack(Request::new(request)).await, Code::InvalidArgument, "no rules for the merge");
+}
+
+#[tokio::test]
 async fn a_network_is_created_once_for_a_request_and_removed_when_unused() {
     let stage = Stage::set().await;
     let id = stage.network("blue", "0123456789abcdef0123456789abcdef").await.unwrap();

@@ -27,7 +27,7 @@ fn turn(state: &State) -> Turn {
 
 #[test]
 fn a_host_learns_the_keys_of_others_only_on_an_encrypted_network() {
-    let mut w = World::at(Level::OLDEST);
+    let mut w = World::at(Level(8));
     assert_eq!(turn(&w.state), Turn(0));
     let Ok(Reply::Network(id)) = w.apply(Command::CreateNetwork { spec: sealed("blue") }) else { panic!() };
     assert_eq!(turn(&w.state), Turn(1), "the first encrypted network begins the first turn");
@@ -57,7 +57,7 @@ fn a_host_learns_the_keys_of_others_only_on_an_encrypted_network() {
 
 #[test]
 fn the_cluster_may_encrypt_every_overlay_that_does_not_say_otherwise() {
-    let Command::InitCluster { mut cluster, node } = init_at(Level::OLDEST) else { unreachable!() };
+    let Command::InitCluster { mut cluster, node } = init_at(Level(8)) else { unreachable!() };
     cluster.encryption = Encryption { by_default: true, ..Encryption::default() };
     let mut w = World::default();
     w.apply(Command::InitCluster { cluster, node }).unwrap();

@@ -179,7 +179,7 @@ fn only_its_team_changes_a_network_and_an_admins_host_access_stays() {
 #[test]
 fn from_level_9_a_silent_deploy_keeps_the_option_encrypted_and_another_changes_it_in_place() {
     let with = |encrypted| NetworkSpec { encrypted, ..spec(&[]) };
-    let (mut w, id) = world(Level::OLDEST, with(Some(true)));
+    let (mut w, id) = world(Level(8), with(Some(true)));
     let refusal = w.apply(deploy(with(None))).unwrap_err().to_string();
     assert!(refusal.contains("cannot change encrypted from true to false"), "{refusal}");
     w.upgrade();

@@ -88,7 +88,7 @@ fn full_pools_count_only_their_own_networks_and_name_a_way_out() {
 
 #[test]
 fn the_last_release_stores_its_own_answer_for_full_pools() {
-    let mut w = World::at(Level::OLDEST);
+    let mut w = World::at(Level(8));
     w.network(network("named", &["10.50.0.0/24"]));
     let full = (0..10).find_map(|n| create(&mut w, &format!("n{n}")).err()).unwrap();
     assert_eq!(full, Rejection::PoolExhausted { pool: "10.0.0.0/22, 10.9.0.0/23".into(), used: 6 });

@@ -113,7 +113,7 @@ proptest! {
 
     #[test]
     fn no_history_of_transports_breaks_an_invariant_in_an_upgrade(dice in dice(proptest::sample::select(KINDS_OF_TRANSPORTS))) {
-        let mut first = cluster(Level::OLDEST);
+        let mut first = cluster(Level(8));
         first.push(Command::CreateNetwork { spec: NetworkSpec { encrypted: Some(true), ..network("sealed", &[]) } });
         holds(first, dice)?;
     }

@@ -175,7 +175,7 @@ fn a_late_switch_does_not_overrule_a_user() {
 #[test]
 fn an_upgraded_cluster_encrypts_unless_a_manager_has_the_label() {
     for (labelled, transport) in [(1, Transport::Vxlan), (2, Transport::WireGuard)] {
-        let mut w = World::at(Level::OLDEST);
+        let mut w = World::at(Level(8));
         w.apply(label(labelled)).unwrap();
         assert_eq!((lead(&mut w), w.state.transport_awaits(), duty(&w, 3)), (None, None, TunnelDuty::None));
         w.upgrade();
@@ -188,7 +188,7 @@ fn an_upgraded_cluster_encrypts_unless_a_manager_has_the_label() {
 
 #[test]
 fn a_cluster_with_the_label_stays_on_its_turns_while_a_network_asks() {
-    let mut w = World::at(Level::OLDEST);
+    let mut w = World::at(Level(8));
     let blue = w.network(sealed("blue"));
     let web = start(&mut w, published("web", blue), &[2]);
     w.apply(label(1)).unwrap();
@@ -205,7 +205,7 @@ fn a_cluster_with_the_label_stays_on_its_turns_while_a_network_asks() {
 
 #[test]
 fn the_switch_ends_the_turns_and_joins_the_halves_of_the_mesh() {
-    let mut w = World::at(Level::OLDEST);
+    let mut w = World::at(Level(8));
     let blue = w.network(sealed("blue"));
     start(&mut w, published("web", blue), &[2]);
     w.upgrade();
@@ -241,7 +241,7 @@ fn each_refusal_has_a_remedy_that_works() {
 
 #[test]
 fn an_upgraded_cluster_switches_by_itself_only_if_every_trial_has_passed() {
-    let mut upgraded = World::at(Level::OLDEST);
+    let mut upgraded = World::at(Level(8));
     upgraded.upgrade();
     equip(&mut upgraded);
     let [mut split, mut hidden] = [(); 2].map(|()| upgraded.clone());
@@ -259,7 +259,7 @@ fn an_upgraded_cluster_switches_by_itself_only_if_every_trial_has_passed() {
 
 #[test]
 fn a_waiting_cluster_encrypts_new_overlays_if_a_host_has_a_public_address() {
-    let mut w = World::at(Level::OLDEST);
+    let mut w = World::at(Level(8));
     w.upgrade();
     let near = w.network(network("near", &[]));
     describe(&mut w, 3, |it| it.vtep = [203, 0, 113, 3].into());
@@ -322,7 +322,7 @@ fn no_key_and_no_choice_of_a_transport_is_logged_at_level_8() {
     assert!(of(keyed.clone().at_level(Level::OLDEST)).iter().all(|it| it.level() <= Level::OLDEST));
     // A restored backup gets its manager without an entry of the log.
     let founder = Founder::Newcomer { description: Box::new(keyed), availability: Availability::Active };
-    let restored = World::at(Level::OLDEST).state.in_next_epoch(Timestamp(1_800_000_000_000), &founder);
+    let restored = World::at(Level(8)).state.in_next_epoch(Timestamp(1_800_000_000_000), &founder);
     let (state, manager) = restored.unwrap();
     assert_eq!(state.nodes[&manager].description.tunnel, None);
 }

@@ -211,5 +211,5 @@ pub(crate) fn description(name: &str, control_addr: SocketAddr) -> NodeDescripti
 
 pub(crate) fn asking(name: &str, have_generation: u64) -> pb::AssignmentsRequest {
     let description = Some(description(name, address(name)).into());
-    pb::AssignmentsRequest { description, have_generation, have_digest: 0, takes_patches: false }
+    pb::AssignmentsRequest { description, have_generation, have_digest: 0 }
 }

@@ -1,11 +1,12 @@
-//! Clusters of release 0.4 get their transport when their last host is upgraded, under load and behind firewalls.
+//! A cluster that has come from release 0.4 may still wait for its tunnels. It goes on waiting through an upgrade, under load.
 
 use anyhow::{Context as _, ensure};
 use shoal_tests::{Capture, Lab, Output, Shape, built, eventually, release::cluster::User};
+use std::path::{Path, PathBuf};
 
 use super::{
-    ENCRYPTED_MTU, PLAIN_MTU,
-    site::{SETTLE_TIMEOUT, Site, Task},
+    ENCRYPTED_MTU,
+    site::{SETTLE_TIMEOUT, Site},
 };
 
 const SHAPE: Shape = Shape { managers: 1, workers: 3 };
@@ -22,71 +23,40 @@ const FIREWALL: &str = r#"nft 'table inet outside {
 }'"#;
 const OPEN_PORT: &str = "nft add rule inet outside more udp dport 4789 accept";
 
-#[test]
-#[ignore = "needs the program of the last release: tests/scripts/upgrade.sh"]
-fn a_plain_cluster_becomes_encrypted() -> anyhow::Result<()> {
-    in_old_lab(true, |lab| becomes_encrypted(&Site::open(lab, "")?.with_bare_service()?))
-}
-
-#[test]
-#[ignore = "needs the program of the last release: tests/scripts/upgrade.sh"]
-fn a_cluster_with_an_encrypted_network_becomes_encrypted() -> anyhow::Result<()> {
-    in_old_lab(true, |lab| becomes_encrypted(&Site::open(lab, "-o encrypted")?.with_bare_service()?))
-}
-
 /// The keepalives of release 0.4 pass a stateful firewall, so an encrypted network works although no UDP port is open.
 #[test]
-#[ignore = "needs the program of the last release: tests/scripts/upgrade.sh"]
+#[ignore = "needs the programs of releases 0.4 and 0.5: tests/scripts/upgrade.sh"]
 fn a_cluster_whose_port_is_closed_keeps_serving_and_switches_once_it_is_open() -> anyhow::Result<()> {
-    in_old_lab(false, |lab| {
-        let site = Site::open(lab, "-o encrypted")?;
-        let tasks = site.tasks()?;
-        let mut load = site.load(&tasks)?;
-        upgrade(&site, &tasks, false)?;
-        has_overlays(lab, "not encrypted yet")?;
-        let said = new(lab, "cluster update --encrypted")?.failure(NOT_CONVERGED)?;
-        ensure!(said.contains("UDP port 4789 must be open between m1, w1, w2, w3"), "{said}");
-        ensure!(new(lab, "doctor")?.stdout.contains("NotEncrypted"));
-        load.goes_on()?;
-        lab.hosts().try_for_each(|host| site.sh(host, OPEN_PORT).map(drop))?;
-        has_tunnels(&site)?;
-        load.end_after_switch()?;
-        site.still_has(&tasks)
-    })
-}
-
-#[test]
-#[ignore = "needs the program of the last release: tests/scripts/upgrade.sh"]
-fn a_cluster_stays_plain_if_its_admin_says_so() -> anyhow::Result<()> {
-    in_old_lab(true, |lab| {
-        let site = Site::open(lab, "")?.with_bare_service()?;
-        let tasks = site.tasks()?;
-        let mut load = site.load(&tasks)?;
-        new(lab, "cluster upgrade --encrypted=false")?.success()?;
-        upgrade(&site, &tasks, true)?;
-        has_overlays(lab, "not encrypted (plain VXLAN)")?;
-        site.has_mtu(&tasks, PLAIN_MTU)?;
-        let control = Capture::start(lab)?;
-        load.goes_on()?;
-        let seen = control.in_clear()?;
-        ensure!(seen == site.paths(), "a plain cluster shows only {seen:?}");
-        load.end_after_switch()?;
-        site.still_has(&tasks)
-    })
-}
-
-/// `is_open`: whether the firewalls accept UDP port 4789.
-fn in_old_lab(is_open: bool, scenario: impl FnOnce(&Lab) -> anyhow::Result<()>) -> anyhow::Result<()> {
-    let old = std::env::var_os("SHOAL_TEST_RELEASE").context("SHOAL_TEST_RELEASE names the program")?;
-    let lab = Lab::up_of(old.as_ref(), SHAPE)?;
-    lab.hosts().try_for_each(|host| start_firewall(&lab, host, is_open))?;
-    scenario(&lab).inspect_err(|_| lab.print_logs())?;
+    let lab = Lab::up_of(&program("SHOAL_TEST_EARLIER")?, SHAPE)?;
+    waits_and_switches(&lab).inspect_err(|_| lab.print_logs())?;
     lab.down()
 }
 
-fn start_firewall(lab: &Lab, host: &str, is_open: bool) -> anyhow::Result<()> {
-    let script = format!("{FIREWALL}; {}", if is_open { OPEN_PORT } else { ":" });
-    lab.exec(host, ["sh", "-ec", &script])?.success().map(drop)
+fn program(variable: &str) -> anyhow::Result<PathBuf> {
+    std::env::var_os(variable).map(PathBuf::from).with_context(|| format!("{variable} names a program"))
+}
+
+fn waits_and_switches(lab: &Lab) -> anyhow::Result<()> {
+    lab.hosts().try_for_each(|host| lab.exec(host, ["sh", "-ec", FIREWALL])?.success().map(drop))?;
+    let site = Site::open(lab, "-o encrypted")?;
+    let tasks = site.tasks()?;
+    let mut load = site.load(&tasks)?;
+    for (program, level) in [(program("SHOAL_TEST_RELEASE")?, 9), (built()?, 10)] {
+        upgrade(lab, &program, level)?;
+        has_overlays(lab, "not encrypted yet")?;
+        load.goes_on()?;
+    }
+    let said = new(lab, "cluster update --encrypted")?.failure(NOT_CONVERGED)?;
+    ensure!(said.contains("UDP port 4789 must be open between m1, w1, w2, w3"), "{said}");
+    ensure!(new(lab, "doctor")?.stdout.contains("NotEncrypted"));
+    lab.hosts().try_for_each(|host| site.sh(host, OPEN_PORT).map(drop))?;
+    has_tunnels(&site)?;
+    site.has_mtu(&tasks, ENCRYPTED_MTU)?;
+    load.goes_on()?;
+    let capture = Capture::start(lab)?;
+    load.end_after_switch()?;
+    capture.has_no_canary()?;
+    site.still_has(&tasks)
 }
 
 /// Runs a command of the new version on the manager.
@@ -110,36 +80,15 @@ fn has_tunnels(site: &Site<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn becomes_encrypted(site: &Site<'_>) -> anyhow::Result<()> {
-    let tasks = site.tasks()?;
-    let mut load = site.load(&tasks)?;
-    upgrade(site, &tasks, true)?;
-    has_tunnels(site)?;
-    site.has_mtu(&tasks, ENCRYPTED_MTU)?;
-    load.goes_on()?;
-    let capture = Capture::start(site.lab)?;
-    load.end_after_switch()?;
-    capture.has_no_canary()?;
-    site.still_has(&tasks)
-}
-
-/// Upgrades host by host. w3 reboots while the client's host still holds the level back.
-fn upgrade(site: &Site<'_>, tasks: &[Task], is_open: bool) -> anyhow::Result<()> {
-    let (lab, program) = (site.lab, built()?);
-    let restart = |how: &str, host: &str| {
-        lab.lab([how, host])?.success()?;
-        lab.lab(["start".as_ref(), "--daemon".as_ref(), program.as_os_str(), host.as_ref()])?.success()
-    };
-    site.create("--name other --network green", "w3", "exec serve")?;
-    for host in ["m1", "w1", "w3"] {
-        restart("stop", host)?;
+/// Upgrades host by host, and waits for the program's feature level.
+fn upgrade(lab: &Lab, program: &Path, level: u32) -> anyhow::Result<()> {
+    for host in lab.hosts() {
+        lab.lab(["stop", host])?.success()?;
+        lab.lab(["start".as_ref(), "--daemon".as_ref(), program.as_os_str(), host.as_ref()])?.success()?;
     }
-    restart("power-off", "w3")?;
-    start_firewall(lab, "w3", is_open)?;
-    eventually("the host that has rebooted serves", SETTLE_TIMEOUT, || {
-        let url = format!("http://{}/", site.task("other")?.address.split('/').next().unwrap_or_default());
-        lab.inside("w2", &tasks[0].id, ["curl", "-sSf", "--noproxy", "*", "-m", "2", &url])?.success()
-    })?;
-    has_overlays(lab, "encrypted only with --opt encrypted")?;
-    restart("stop", "w2").map(drop)
+    eventually("the level has risen", SETTLE_TIMEOUT, || {
+        let info = new(lab, "info")?.success()?;
+        ensure!(info.contains(&format!("Feature level: {level}\n")), "{info}");
+        Ok(())
+    })
 }

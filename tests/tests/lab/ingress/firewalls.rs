@@ -120,11 +120,20 @@ fn random_rule_sets(lab: &Lab) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What the next release's program foretells on m1.
-fn foretold(lab: &Lab, line: &str) -> anyhow::Result<()> {
-    let said = lab.shoal("m1", ["closing-ports".as_ref(), lab.data("m1")?.as_os_str()])?.success()?;
-    ensure!(said.trim() == line, "{said}");
-    Ok(())
+/// What a deploy of `web` says of the firewalls.
+fn advice(lab: &Lab) -> anyhow::Result<String> {
+    let said = lab.shoal("m1", ["service", "update", "web"])?;
+    ensure!(said.status.success(), "{said}");
+    Ok(said.stderr)
+}
+
+/// Waits until a deploy advises this command for the firewall, or none.
+fn advises(lab: &Lab, command: Option<&str>) -> anyhow::Result<()> {
+    eventually("the deploy knows the firewall", TIMEOUT, || {
+        let said = advice(lab)?;
+        ensure!(said.contains("firewall") == command.is_some() && said.contains(command.unwrap_or_default()), "{said}");
+        Ok(())
+    })
 }
 
 fn ufw(lab: &Lab) -> anyhow::Result<()> {
@@ -136,28 +145,17 @@ fn ufw(lab: &Lab) -> anyhow::Result<()> {
         ),
         WAYS / 2,
     )?;
-    foretold(lab, "port 8080/tcp will close on eth0; to keep it open: ufw allow 8080/tcp")?;
-    // What is stopped now will be started again.
-    sh(lab, "m1", "shoal service create --name rests --replicas 0 -p 8090:80 page idle")?;
-    sh(lab, "m1", "shoal run -d --name stopped -p 8091:80 page idle && shoal stop -t 0 stopped")?;
-    let lines = [("8080", "8080"), ("8090-8091", "8090:8091")]
-        .map(|(ports, range)| format!("port {ports}/tcp will close on eth0; to keep it open: ufw allow {range}/tcp"));
-    foretold(lab, &lines.join("\n"))?;
-    sh(lab, "m1", "shoal service rm rests && shoal rm stopped")?;
-    let said = lab.shoal("m1", ["service", "update", "web"])?;
+    let said = advice(lab)?;
     let closes = "of m1, w1 closes port 8080/tcp of service web to unknown clients; to admit everybody, run there: ufw allow 8080/tcp\n";
-    ensure!(
-        said.status.success() && said.stderr.contains(closes) && said.stderr.matches("firewall").count() == 1,
-        "{said}"
-    );
+    ensure!(said.contains(closes) && said.matches("firewall").count() == 1, "{said}");
     // The host's own containers are no other machines.
     sh(lab, "m1", "shoal run --rm page nc 172.31.0.11 8080 | grep .")?;
     after(lab, "ufw allow from 172.31.0.202 to any port 8080:8081 proto tcp", WAYS / 2 + 2)?;
     after(lab, "ufw allow 8080/tcp; ufw allow 8081/tcp; ufw reload", WAYS)?;
-    foretold(lab, "")?;
+    advises(lab, None)?;
     after(lab, "ufw deny 8080/tcp; ufw deny 8081/tcp", WAYS / 2 + 2)?;
     let opening = "ufw prepend allow 8080/tcp && ufw allow 8080/tcp";
-    foretold(lab, &format!("port 8080/tcp will close on eth0; to keep it open: {opening}"))?;
+    advises(lab, Some(opening))?;
     after(lab, &format!("{opening}; ufw allow 8081/tcp"), WAYS)?;
     on_both(lab, "ufw disable")
 }
@@ -177,7 +175,7 @@ fn nftables_conf(lab: &Lab) -> anyhow::Result<()> {
     let example = format!("sed 's/^\\s*#tcp dport.*/{open}/' /usr/share/doc/nftables/examples/workstation.nft");
     after(lab, &format!("{example} | nft -f -"), WAYS / 2)?;
     let line = "nft insert rule inet filter input tcp dport 8080 accept";
-    foretold(lab, &format!("port 8080/tcp will close on eth0; to keep it open: {line}"))?;
+    advises(lab, Some(line))?;
     after(lab, &format!("{line}; {}", line.replace("8080", "8081")), WAYS)?;
     after(lab, "nft list ruleset >/run/saved; nft flush ruleset; nft -f /run/saved", WAYS)?;
     after(lab, "nft -f /etc/nftables.conf", WAYS)
@@ -190,7 +188,7 @@ fn firewalld(lab: &Lab) -> anyhow::Result<()> {
     eventually("firewalld runs", TIMEOUT, || on_both(lab, "firewall-cmd --state"))?;
     agree(lab, start, |count| count == WAYS / 2)?;
     let line = "firewall-cmd --add-port=8080/tcp && firewall-cmd --permanent --add-port=8080/tcp";
-    foretold(lab, &format!("port 8080/tcp will close on eth0; to keep it open: {line}"))?;
+    advises(lab, Some(line))?;
     after(lab, &format!("{line}; firewall-cmd --add-port=8081/tcp"), WAYS)?;
     after(lab, "firewall-cmd --add-rich-rule='rule family=ipv6 source address=fd5a:10ab::ca drop'", WAYS - 4)
 }

@@ -4,14 +4,13 @@ use shoal_client::Client;
 use shoal_common::{
     NodeId, Platform,
     docker_socket::DockerSocket,
-    net::is_public,
     service::{Constraint, ConstraintKey, Mode},
 };
 use shoal_flags::service::Spec;
 use shoal_proto::pb;
 use std::collections::BTreeSet;
 
-use crate::{failure::Failure, out};
+use crate::failure::Failure;
 
 #[derive(Debug)]
 pub(in crate::command::stack) struct Hosts(Vec<(pb::Node, pb::NodeDescription)>);
@@ -56,25 +55,6 @@ impl Hosts {
             )
         };
         specs.iter().filter(reads).map(warning).collect()
-    }
-
-    /// Encrypts the new overlays of a cluster whose hosts talk over the internet, and keeps the existing ones as they are. From
-    /// level 9 on, the managers do that.
-    pub(super) fn encrypt_at_level_8(&self, present: &[pb::NetworkSpec], request: &mut pb::DeployStackRequest) {
-        let public = self.0.iter().map(|(_, host)| host).find(|host| host.vtep.parse().is_ok_and(is_public));
-        for network in request.networks.iter_mut().filter(|it| it.driver == "overlay" && it.encrypted.is_none()) {
-            match (present.iter().find(|it| it.name == network.name), public) {
-                (Some(present), _) => network.encrypted = present.encrypted.filter(|is_on| *is_on),
-                (None, Some(host)) => {
-                    out::note(format!(
-                        "network {} is encrypted, because {} has a public address",
-                        network.name, host.hostname
-                    ));
-                    network.encrypted = Some(true);
-                }
-                (None, None) => {}
-            }
-        }
     }
 
     /// The name of a host that has only IPv6. All other hosts then have IPv6 too, because a cluster uses one family.
@@ -157,12 +137,5 @@ mod tests {
         };
         assert!(lacks("fd00::1", &["fd00::/64", "172.17.0.0/16"]));
         assert!(!lacks("fd00::1", &["fd00::/64", "192.0.2.0/24"]) && !lacks("fd00::1", &[]));
-    }
-
-    #[test]
-    fn the_addresses_of_lans_and_vpns_are_not_public() {
-        let are_public = |all: &str| Vec::from_iter(all.split(' ').flat_map(str::parse).map(is_public));
-        assert_eq!(are_public("10.0.0.1 172.31.0.1 192.168.1.1 100.64.0.1 100.127.255.1 fd00::1"), [false; 6]);
-        assert_eq!(are_public("203.0.113.7 100.128.0.1 100.63.0.1 2001:db8::1"), [true; 4]);
     }
 }

@@ -43,14 +43,13 @@ pub(super) struct Packed {
 }
 
 /// Turns each such mount into a volume or a sent mount. Also returns notes for the user. With a `client`, a copy that nobody has
-/// written to may be left behind. `has_rules` says that all hosts know [`Rules`].
+/// written to may be left behind.
 pub(super) async fn settle(
     specs: &mut [Spec],
     stack: &Stack,
     names: &Names,
     (deployed, scope): (&Deployed, &Scope),
     client: Option<&Client>,
-    has_rules: bool,
 ) -> Result<(Vec<Packed>, Vec<String>), Failure> {
     let locals = locals(specs, stack, names, scope, &find)?;
     let plan =
@@ -78,12 +77,6 @@ pub(super) async fn settle(
             (layout.shown(path), *place != Place::Sent, local.send == Some(SentPart::All));
         let kept = local.kept.iter().map(|it| it.to_string_lossy().into_owned()).collect();
         let rules = Rules { wins: local.send == Some(SentPart::Tracked), kept, ..Rules::default() };
-        if is_copy && !has_rules && rules != Rules::default() {
-            return Err(Failure::usage(format!(
-                "x-shoal-keep and x-shoal-send: tracked work for {shown} once all hosts are upgraded; see 'shoal cluster upgrade \
-                 --check'"
-            )));
-        }
         let writer = layout.written_around(path, place);
         let source = Source {
             path: path.to_path_buf(),
@@ -91,8 +84,7 @@ pub(super) async fn settle(
             points: points.remove(*path).unwrap_or_default(),
             is_copy,
             is_mirror: overwrites,
-            skips_ignored: is_copy && !overwrites && writer.is_some() && (has_rules || local.is_unsent()),
-            may_be_private: has_rules,
+            skips_ignored: is_copy && !overwrites && writer.is_some(),
             unsent: if is_copy { layout.unsent_inside(path) } else { Vec::new() },
             hidden: hidden(specs, local, place),
         };
@@ -110,7 +102,7 @@ pub(super) async fn settle(
                     SENT_FILES.set(&mut mount.volume.labels, upload.clone());
                 }
                 let at = CopyPath { volume: name.parse()?, subpath: subpath.to_string_lossy().into_owned() };
-                let sent = Sent { upload: upload.clone(), statuses, overwrites, rules: has_rules.then_some(rules) };
+                let sent = Sent { upload: upload.clone(), statuses, overwrites, rules: Some(rules) };
                 let (outer, user) = writer.unwrap_or((path, local));
                 let first = user.users.first().map_or("/", |(_, target)| target);
                 let target = Path::new(first).join(path.strip_prefix(outer).unwrap_or(path));

@@ -30,8 +30,6 @@ pub(super) struct Source {
     /// `x-shoal-send: all`. Otherwise a copy gets no database that Git does not track.
     pub(super) is_mirror: bool,
     pub(super) skips_ignored: bool,
-    /// Hosts of release 0.4 would not give a private file to the container's user.
-    pub(super) may_be_private: bool,
     /// Other paths of the project inside it, which send nothing.
     pub(super) unsent: Vec<PathBuf>,
     /// What other mounts hide from all tasks. It is sent unless the upload would be too large, because deployed digests include it.
@@ -144,7 +142,6 @@ impl Source {
             // A pipeline often clones into a temporary directory, which has the mode 0700.
             let mut closed = path.ancestors().find(|it| met.closed.contains(*it));
             if closed.is_none()
-                && self.may_be_private
                 && is_closed(about)
                 && !(is_top && git::is_repository(&self.path))
             {
@@ -193,8 +190,7 @@ mod tests {
         let script = format!("chmod 755 .; umask 022; {script}");
         assert!(Command::new("sh").args(["-ec", &script]).current_dir(project.path()).status().unwrap().success());
         let (path, contents) = (project.path().to_owned(), find(project.path()).unwrap());
-        let (is_copy, skips_ignored, may_be_private) = (true, true, true);
-        (project, Source { path, contents, is_copy, skips_ignored, may_be_private, ..Source::default() })
+        (project, Source { path, contents, is_copy: true, skips_ignored: true, ..Source::default() })
     }
 
     fn shown<'p>(paths: impl IntoIterator<Item = &'p PathBuf>) -> String {

@@ -2,7 +2,7 @@
 
 use shoal_client::{Client, projects, services, uploads};
 use shoal_common::{
-    Level, Reference,
+    Reference,
     service::FailureAction,
     setting::{self, NEVER_PULLS},
 };
@@ -26,15 +26,12 @@ use super::{
     selection::Selection,
 };
 use crate::{
-    command::{
-        stack::{
-            default_route,
-            deploy::{Resolve, pin},
-            files::{StackFiles, failed},
-            find, groups, history,
-            recorded::{self, Notes, Recorded},
-        },
-        upgrade::notices,
+    command::stack::{
+        default_route,
+        deploy::{Resolve, pin},
+        files::{StackFiles, failed},
+        find, groups, history,
+        recorded::{self, Notes, Recorded},
     },
     connection::Connection,
     failure::Failure,
@@ -100,13 +97,12 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
             return Err(if draft.wrong.is_empty() { unreached } else { failed(draft.wrong) });
         }
     };
-    let (hosts, present, claims, uploaded, last, cluster, listed) = tokio::join!(
+    let (hosts, present, claims, uploaded, last, listed) = tokio::join!(
         Hosts::list(&client),
         services::list(&client, &[]),
         shoal_client::volumes::claims(&client, ""),
         uploads::list(&client, ""),
         projects::stack(&client, &name),
-        client.cluster(),
         async { client.control().list_networks(pb::ListNetworksRequest::default()).await }
     );
     let last = match last {
@@ -147,8 +143,7 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     defaults::apply(&mut draft.specs);
     let scope = Scope { services: selection.deployed.clone() };
     let examiner = (purpose != Purpose::OneOff).then_some(&client);
-    let has_rules = Level(cluster?.level()) >= Level::V0_5;
-    let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner, has_rules).await
+    let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner).await
     {
         Ok((packed, said)) => {
             said.iter().for_each(|it| if it.starts_with("warning:") { out::note(it) } else { notes.once(it) });
@@ -179,11 +174,6 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     warnings.extend(colocation::copies(&draft.specs, &deployed));
     warnings.iter().for_each(|warning| notes.once(&format!("warning: {warning}")));
     draft.specs.retain(|spec| scope.has(spec));
-    if purpose != Purpose::OneOff {
-        notices::of_deploy(&present, &draft.specs)
-            .iter()
-            .for_each(|notice| out::note(format!("a default has changed for {notice}")));
-    }
     let needed_volumes = mounts::external(draft.specs.iter(), &stack);
     let unwritten_copies = mounts::unwritten_copies(&client, &draft.specs, &deployed).await;
     let request = draft.checked(&loaded, &stack).map_err(failed)?;
@@ -195,13 +185,10 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     recreate::by_flags(&mut request, a, &deployed.claims);
     selection.restrict(&mut request, &stack, &services);
     if purpose != Purpose::OneOff {
-        groups::check(&client, &stack, &request, &services).await?;
+        groups::check(&stack, &request, &services)?;
     }
     let listed = listed?.into_inner().networks;
     let networks = Vec::from_iter(listed.iter().filter_map(|it| it.spec.clone()));
-    if !has_rules {
-        hosts.encrypt_at_level_8(&networks, &mut request);
-    }
     ipv6::choose(&stack, &networks, hosts.without_ipv4(), &mut request).iter().for_each(|note| notes.once(note));
     out::warnings(&default_route::check(&stack, &request, &present, &listed).map_err(failed)?);
     request.project = project.map(|it| pb::Project { notes: notes.digests(!a.services.is_empty()), ..it });

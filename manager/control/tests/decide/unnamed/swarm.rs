@@ -65,7 +65,7 @@ fn a_claim_outlasts_a_change_of_the_command_and_a_service_by_itself_claims_too()
 
 #[test]
 fn a_running_task_is_protected_when_the_level_rises() {
-    let mut lab = Lab::at(Level::OLDEST, 1);
+    let mut lab = Lab::at(Level(8), 1);
     let db = deploy(&mut lab, SWARM, |_| {});
     lab.settle();
     let old = only(&lab, db);
