@@ -21,7 +21,7 @@ jobs:
       volumes: [/tmp, "/lib/modules:/lib/modules:ro"]
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends bzip2 ca-certificates git
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: mamba-org/setup-micromamba@v3
       - run: . deploy/deps.sh && deps build && cargo install --locked cargo-nextest
         shell: bash
@@ -29,6 +29,6 @@ jobs:
   advisories:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - uses: mamba-org/setup-micromamba@v3
       - run: deploy/audit.sh --advisories

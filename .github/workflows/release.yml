@@ -12,7 +12,7 @@ jobs:
     container: debian:12
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends ca-certificates git
-      - uses: actions/checkout@v6
+      - uses: actions/checkout@v7
       - run: git config --global --add safe.directory "$PWD"
       - name: The tag names the workspace's version
         run: grep -Fx "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml

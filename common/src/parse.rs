@@ -18,9 +18,8 @@ pub fn duration(s: &str) -> Result<Duration, String> {
         let (mut rest, mut nanos) = (if s == "0" { "0s" } else { s }, 0_u128);
         loop {
             let (number, after) = rest.split_at(rest.find(char::is_alphabetic)?);
-            let (unit, after) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
-            let unit = humantime::parse_duration(&format!("1{unit}")).ok()?;
-            nanos = nanos.checked_add(scaled(number.trim(), unit.as_nanos())?)?;
+            let (name, after) = after.split_at(after.find(|c: char| !c.is_alphabetic()).unwrap_or(after.len()));
+            nanos = nanos.checked_add(scaled(number.trim(), unit(name)?.as_nanos())?)?;
             rest = after.trim_start();
             if rest.is_empty() {
                 return Some(Duration::new(u64::try_from(nanos / BILLION).ok()?, u32::try_from(nanos % BILLION).ok()?));
@@ -28,6 +27,23 @@ pub fn duration(s: &str) -> Result<Duration, String> {
         }
     };
     sum().ok_or_else(|| "expected a duration such as 500ms, 10s or 1m30s".to_owned())
+}
+
+/// The length of a unit of time. A month has 30.44 days, and a year 365.25.
+pub(crate) fn unit(name: &str) -> Option<Duration> {
+    Some(match name {
+        "ns" | "nsec" | "nanos" => Duration::from_nanos(1),
+        "us" | "µs" | "usec" => Duration::from_micros(1),
+        "ms" | "msec" | "millis" => Duration::from_millis(1),
+        "s" | "sec" | "secs" | "second" | "seconds" => Duration::from_secs(1),
+        "m" | "min" | "mins" | "minute" | "minutes" => Duration::from_mins(1),
+        "h" | "hr" | "hrs" | "hour" | "hours" => Duration::from_hours(1),
+        "d" | "day" | "days" => Duration::from_hours(24),
+        "w" | "wk" | "wks" | "week" | "weeks" => Duration::from_hours(7 * 24),
+        "M" | "month" | "months" => Duration::from_secs(2_630_016),
+        "y" | "yr" | "yrs" | "year" | "years" => Duration::from_secs(31_557_600),
+        _ => return None,
+    })
 }
 
 /// Parses `512m`, `1g`, `1.5GiB`: powers of 1024, as in Docker.

@@ -245,7 +245,7 @@ impl KeyKind {
     pub fn check_life(life: Duration) -> Result<(), Invalid> {
         match life.as_secs() {
             1..=MAX_LIFETIME_S => Ok(()),
-            _ => Err(Invalid::new("ttl", humantime::format_duration(life), "1 s to 366 days")),
+            _ => Err(Invalid::new("ttl", crate::text::duration(life), "1 s to 366 days")),
         }
     }
 }

@@ -3,11 +3,11 @@
 //!
 //! Only this module reads cron expressions. The log has the times at which jobs ran.
 
-use chrono::{DateTime, Utc};
 use croner::{
     Cron,
     parser::{CronParser, Seconds},
 };
+use jiff::tz::Offset;
 use shoal_common::{Invalid, Timestamp, service::ServiceSpec};
 use shoal_state::Service;
 use std::time::Duration;
@@ -54,9 +54,8 @@ fn parsed(schedule: &str) -> Result<Cron, String> {
 }
 
 fn after(cron: &Cron, time: Timestamp) -> Option<Timestamp> {
-    let time: DateTime<Utc> = DateTime::from_timestamp_millis(i64::try_from(time.0).ok()?)?;
-    let next = cron.find_next_occurrence(&time, false).ok()?;
-    u64::try_from(next.timestamp_millis()).ok().map(Timestamp)
+    let next = cron.find_next_occurrence(&time.utc(), false).ok()?;
+    u64::try_from(Offset::UTC.to_timestamp(next).ok()?.as_millisecond()).ok().map(Timestamp)
 }
 
 #[cfg(test)]
@@ -75,17 +74,15 @@ mod tests {
     #[test]
     fn a_schedule_is_read_as_by_cron_and_in_utc() {
         let next = |schedule: &str, time: &str| {
-            let time = DateTime::parse_from_rfc3339(time).unwrap().timestamp_millis();
-            let next = after(&parsed(schedule).unwrap(), Timestamp(time.try_into().unwrap())).unwrap();
-            DateTime::from_timestamp_millis(next.0.try_into().unwrap()).unwrap().to_rfc3339()
+            after(&parsed(schedule).unwrap(), Timestamp::parse(time).unwrap()).unwrap().rfc3339_seconds()
         };
         let thursday = "2026-12-24T08:30:00Z";
         for (schedule, at) in [
-            ("0 3 * * *", "2026-12-25T03:00:00+00:00"),
-            ("*/15 8-9 * * MON-FRI", "2026-12-24T08:45:00+00:00"),
-            ("@weekly", "2026-12-27T00:00:00+00:00"),
-            ("*/10 * * * * *", "2026-12-24T08:30:10+00:00"),
-            ("0 0 29 2 *", "2028-02-29T00:00:00+00:00"),
+            ("0 3 * * *", "2026-12-25T03:00:00Z"),
+            ("*/15 8-9 * * MON-FRI", "2026-12-24T08:45:00Z"),
+            ("@weekly", "2026-12-27T00:00:00Z"),
+            ("*/10 * * * * *", "2026-12-24T08:30:10Z"),
+            ("0 0 29 2 *", "2028-02-29T00:00:00Z"),
         ] {
             assert_eq!(next(schedule, thursday), at, "{schedule}");
         }

@@ -29,7 +29,6 @@ use std::{
     io::{self, Read},
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, UNIX_EPOCH},
 };
 
 use crate::{
@@ -161,10 +160,7 @@ impl Images {
             let mut config = ImageConfig {
                 architecture: platform::architecture().to_owned(),
                 os: "linux".to_owned(),
-                created: Some(
-                    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(shoal_rt::clock::now().0))
-                        .to_string(),
-                ),
+                created: Some(shoal_rt::clock::now().rfc3339_seconds()),
                 ..ImageConfig::default()
             };
             for change in &changes {

@@ -3,7 +3,7 @@
 use parking_lot::Mutex;
 use rustls::{
     ServerConfig,
-    crypto::ring,
+    crypto::aws_lc_rs::Ticketer,
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::{ClientHello, ResolvesServerCert},
     sign::CertifiedKey,
@@ -39,7 +39,7 @@ pub(crate) struct Certificates {
 
 impl Certificates {
     pub(crate) fn new(table: watch::Receiver<Arc<Table>>) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let key = rcgen::KeyPair::generate()?;
         let made = rcgen::CertificateParams::new(["shoal.invalid".to_owned()])?.self_signed(&key)?;
         let pair = KeyPair { chain: made.pem(), key: Content(key.serialize_pem().into()) };
         Ok(Self { named: Mutex::default(), fallback: load(&pair, None)?, table })
@@ -66,7 +66,7 @@ impl Certificates {
         let builder = ServerConfig::builder_with_provider(provider());
         let mut config = builder.with_safe_default_protocol_versions()?.with_no_client_auth().with_cert_resolver(self);
         config.alpn_protocols = vec![H2.to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
-        config.ticketer = ring::Ticketer::new()?;
+        config.ticketer = Ticketer::new()?;
         Ok(config)
     }
 }

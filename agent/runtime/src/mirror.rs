@@ -79,7 +79,7 @@ pub(crate) fn update(dir: &Path) -> ExitCode {
 fn run(dir: &Path, request: &Request) -> io::Result<Report> {
     let limit = request.pause_max;
     let too_long = move |what: &str| {
-        let limit = humantime::format_duration(limit);
+        let limit = shoal_common::text::duration(limit);
         format!("{what} longer than the longest pause, which is {limit}; raise snapshot-pause-max in daemon.toml")
     };
     let freezer =

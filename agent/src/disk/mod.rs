@@ -192,9 +192,7 @@ fn shown(image: &StoredImage) -> pb::Image {
 
 /// Parses an image's creation time (RFC 3339); 0 if there is none.
 pub fn created_ms(created: Option<&str>) -> u64 {
-    let parsed = created.and_then(|text| humantime::parse_rfc3339(text).ok());
-    let since = parsed.and_then(|at| at.duration_since(std::time::UNIX_EPOCH).ok());
-    since.map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(u64::MAX))
+    created.and_then(shoal_common::Timestamp::parse).map_or(0, |time| time.0)
 }
 
 fn failed(error: impl std::error::Error) -> Status {

@@ -8,7 +8,7 @@ use shoal_runtime::{LogLine, LogOptions, LogStream, read_kept_log};
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, BinaryHeap},
-    time::{Duration, UNIX_EPOCH},
+    time::Duration,
 };
 use tonic::Status;
 
@@ -166,8 +166,7 @@ impl Merge {
         {
             let (time, text) = match part {
                 Part::Loss(Loss { until, why }) => {
-                    let next_second = UNIX_EPOCH + Duration::from_secs(until.0.div_ceil(1000));
-                    let time = humantime::format_rfc3339_seconds(next_second);
+                    let time = (until + Duration::from_millis(999)).rfc3339_seconds();
                     (until, format!("some output from before {time} is missing: {why}"))
                 }
                 Part::Log(id) => match self.logs.open(id, self.options).await? {

@@ -23,7 +23,7 @@ pub(crate) async fn run_command(
 ) -> Result<(), String> {
     let begun = Instant::now();
     let config = ExecConfig { args, time_limit: Some(limit), ..ExecConfig::default() };
-    let too_long = || format!("it took longer than {}", humantime::format_duration(limit));
+    let too_long = || format!("it took longer than {}", shoal_common::text::duration(limit));
     let run = async {
         let mut session = runtime.exec(container, config).await.map_err(|e| chain(&e))?;
         let mut output = Vec::new();

@@ -52,7 +52,7 @@ impl Health {
         ] {
             let Some(time) = given else { continue };
             if !time.is_zero() && time < MIN_DURATION {
-                let time = humantime::format_duration(time);
+                let time = shoal_common::text::duration(time);
                 return Err(Usage::new(format!("{flag}: \"{time}\" is invalid: expected at least 1ms")));
             }
             *field = (!time.is_zero()).then_some(time);

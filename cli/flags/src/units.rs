@@ -197,10 +197,7 @@ pub fn since(s: &str) -> Result<Since, String> {
         return Ok(Since::At(Duration::new(seconds, nanos)));
     }
     let expected = "expected a duration such as 10m, a time such as 2026-01-31T13:00:00Z, or seconds since 1970";
-    let at = humantime::parse_rfc3339_weak(s)
-        .or_else(|_| humantime::parse_rfc3339_weak(&format!("{s} 00:00:00")))
-        .map_err(|_| expected.to_owned())?;
-    at.duration_since(std::time::UNIX_EPOCH).map(Since::At).map_err(|_| expected.to_owned())
+    shoal_common::time::since_1970(s).map(Since::At).ok_or_else(|| expected.to_owned())
 }
 
 #[cfg(test)]

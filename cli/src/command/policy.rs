@@ -69,7 +69,7 @@ impl Suggestion {
     /// Returns the shell commands, and then the keys for each stack file. All other lines are comments, both for a shell and in
     /// YAML.
     fn lines(&self) -> Vec<String> {
-        let watched = humantime::format_duration(Duration::from_secs(self.watched_seconds));
+        let watched = shoal_common::text::duration(Duration::from_secs(self.watched_seconds));
         let mut lines = vec![format!(
             "# {} has learned for {watched}. What did not connect in that time has no rule here.",
             self.network

@@ -169,14 +169,8 @@ async fn leave_out(down: &[pb::Node], packages: &[PathBuf]) -> Result<(), Failur
 }
 
 /// Checks the hosts, and sends them their packages. Returns them by their ids. `level` is the cluster's feature level.
-async fn staged(
-    nodes: &[pb::Node],
-    packages: &[PathBuf],
-    level: u32,
-) -> Result<BTreeMap<String, Server>, Failure> {
-    let all =
-        servers::examine(nodes.iter().map(destination).collect::<Result<_, _>>()?, packages, ATTENDED)
-            .await?;
+async fn staged(nodes: &[pb::Node], packages: &[PathBuf], level: u32) -> Result<BTreeMap<String, Server>, Failure> {
+    let all = servers::examine(nodes.iter().map(destination).collect::<Result<_, _>>()?, packages, ATTENDED).await?;
     let problem = |(server, node): (&Server, &pb::Node)| {
         if servers::is_node(server, node) {
             let skipped = server.package_level.and_then(|next| skipped_release(level, next));

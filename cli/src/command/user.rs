@@ -148,7 +148,7 @@ fn list<R: Serialize>(
 
 async fn invite(client: &Client, a: &Invite) -> Result<(), Failure> {
     let (key, endpoints) = add_key(client, &a.user, KeyKind::Invitation, a.ttl).await?;
-    let (user, ttl) = (&a.user, humantime::format_duration(a.ttl));
+    let (user, ttl) = (&a.user, shoal_common::text::duration(a.ttl));
     out::note(format!("This invitation works once, within {ttl}. Have {user} run:"));
     out::note(format!("    shoal context create NAME {} --invitation INVITATION", endpoints.join(" ")));
     out::note("    shoal context use NAME");

@@ -27,9 +27,7 @@ fn field(key: &str, value: &Value) -> Vec<String> {
         }
         Value::String(text) => text.lines().map(str::to_owned).collect(),
         Value::Bool(true) | Value::Number(_) => vec![match value.as_u64() {
-            Some(nanos) if DURATIONS.contains(&key) => {
-                humantime::format_duration(Duration::from_nanos(nanos)).to_string()
-            }
+            Some(nanos) if DURATIONS.contains(&key) => shoal_common::text::duration(Duration::from_nanos(nanos)),
             Some(bytes) if key == "MemoryBytes" => shoal_docker::text::size(bytes),
             Some(_) | None => value.to_string(),
         }],

@@ -1,6 +1,5 @@
 //! Reads what restic prints.
 
-use chrono::DateTime;
 use serde::Deserialize;
 use shoal_common::{
     Timestamp,
@@ -22,8 +21,8 @@ pub(crate) fn listed(json: &[u8]) -> Option<Vec<Listed>> {
         hostname: String,
         tags: Option<Vec<String>>,
     }
-    let read = |Row { id, time, hostname, tags }| {
-        let time = Timestamp(u64::try_from(DateTime::parse_from_rfc3339(&time).ok()?.timestamp_millis()).unwrap_or(0));
+    let read = |Row { id, time, hostname, tags }: Row| {
+        let time = Timestamp::parse(&time).unwrap_or_default();
         let snapshot = Snapshot { id: id.parse().ok()?, time, pause: Duration::ZERO };
         Some(Listed { host: hostname, snapshot, long_id: id, tags: Tags::decode(&tags.unwrap_or_default()) })
     };

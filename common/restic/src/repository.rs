@@ -1,6 +1,5 @@
 //! The commands of restic that Shoal uses.
 
-use chrono::DateTime;
 use serde::Deserialize;
 use shoal_common::{
     Timestamp,
@@ -113,9 +112,8 @@ impl Repository {
         from: Directory<'_>,
         progress: impl Fn(u64, u64) + Sync,
     ) -> Result<SnapshotId, Error> {
-        let time = DateTime::from_timestamp_millis(i64::try_from(time.0).unwrap_or(0)).unwrap_or_default();
         // The time has its milliseconds, because two snapshots may fall into one second.
-        let time = time.naive_utc().to_string();
+        let time = time.utc().strftime("%F %T%.3f").to_string();
         let mut args = vec!["backup", "--json", "--host", host, "--time", &time, "."];
         args.extend(from.excluded.iter().flat_map(|pattern| ["--exclude", pattern]));
         args.extend(from.tags.iter().flat_map(|tag| ["--tag", tag]));

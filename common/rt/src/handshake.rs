@@ -1,6 +1,10 @@
 //! The server's side of TLS handshakes, and the order in which they run.
 
-use rustls::{ServerConfig, server::Acceptor};
+use futures::FutureExt as _;
+use rustls::{
+    ServerConfig,
+    server::{Acceptor, ClientHello},
+};
 use std::{io, sync::Arc, time::Duration};
 use tokio::{
     io::Interest,
@@ -8,7 +12,7 @@ use tokio::{
     sync::Semaphore,
     time::{error::Elapsed, timeout},
 };
-use tokio_rustls::{LazyConfigAcceptor, server::TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, StartHandshake, server::TlsStream};
 
 use crate::{
     Identity,
@@ -23,8 +27,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 const TURNS_PER_CORE: usize = 16;
 /// How long a handshake may hold its turn. A slower one continues, but frees the turn, so that it delays no other host.
 const TURN: Duration = Duration::from_millis(250);
-/// A manager's first message is some 300 bytes long.
-const HELLO_BYTES: usize = 1024;
 
 /// The TLS configurations for hosts and for users, which share a port.
 #[derive(Clone)]
@@ -38,8 +40,7 @@ impl Configs {
         Ok(Self { hosts: tls::server(identity)?, users: tls::user::server(identity)? })
     }
 
-    async fn accept(&self, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-        let begun = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    async fn accept(&self, begun: StartHandshake<TcpStream>) -> io::Result<TlsStream<TcpStream>> {
         let is_user = begun.client_hello().alpn().is_some_and(|mut offered| offered.any(|p| p == tls::user::PROTOCOL));
         begun.into_stream(Arc::clone(if is_user { &self.users } else { &self.hosts })).await
     }
@@ -69,13 +70,18 @@ impl Queues {
         configs: &Configs,
         stream: TcpStream,
     ) -> Result<io::Result<TlsStream<TcpStream>>, Elapsed> {
-        // A client that sends nothing gets no turn.
-        let turn = timeout(HANDSHAKE_TIMEOUT, self.queue_of(&stream)).await?.acquire().await;
+        // Only a whole ClientHello gets a turn. With a post-quantum key, it may come in several segments.
+        let begun = match timeout(HANDSHAKE_TIMEOUT, LazyConfigAcceptor::new(Acceptor::default(), stream)).await? {
+            Ok(begun) => begun,
+            Err(error) => return Ok(Err(error)),
+        };
+        let queue = self.queue_of(&begun.client_hello());
+        let turn = queue.acquire().await;
         // The client may have disconnected while it waited for its turn.
-        if stream.ready(Interest::READABLE).await.is_ok_and(|ready| ready.is_read_closed()) {
+        if has_closed(&begun.io) {
             return Ok(Err(io::ErrorKind::UnexpectedEof.into()));
         }
-        let shaking = timeout(HANDSHAKE_TIMEOUT, configs.accept(stream));
+        let shaking = timeout(HANDSHAKE_TIMEOUT, configs.accept(begun));
         tokio::pin!(shaking);
         if let Ok(shaken) = timeout(TURN, &mut shaking).await {
             return shaken;
@@ -89,27 +95,20 @@ impl Queues {
         drop(self.others.acquire().await);
     }
 
-    /// Waits for the client's first bytes, and leaves them in the socket.
-    async fn queue_of(&self, stream: &TcpStream) -> &Semaphore {
-        let mut hello = [0; HELLO_BYTES];
-        let length = stream.peek(&mut hello).await.unwrap_or(0);
-        if first_purpose(&hello[..length]) == Some(Purpose::Raft) { &self.raft } else { &self.others }
+    fn queue_of(&self, hello: &ClientHello<'_>) -> &Semaphore {
+        let first = hello.alpn().and_then(|mut offered| offered.next());
+        if Purpose::agreed(first) == Some(Purpose::Raft) { &self.raft } else { &self.others }
     }
 }
 
-/// The purpose that a ClientHello names first. `None` if these bytes are no whole ClientHello.
-fn first_purpose(mut hello: &[u8]) -> Option<Purpose> {
-    let mut acceptor = Acceptor::default();
-    acceptor.read_tls(&mut hello).ok()?;
-    let accepted = acceptor.accept().ok()??;
-    Purpose::agreed(accepted.client_hello().alpn()?.next())
+fn has_closed(stream: &TcpStream) -> bool {
+    matches!(stream.ready(Interest::READABLE).now_or_never(), Some(Ok(ready)) if ready.is_read_closed())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use rustls::{ClientConfig, ClientConnection, RootCertStore};
-    use tokio::{io::AsyncWriteExt as _, net::TcpListener};
 
     fn hello(protocol: &str) -> Vec<u8> {
         let config = ClientConfig::builder_with_provider(crate::tls::provider()).with_safe_default_protocol_versions();
@@ -120,22 +119,14 @@ mod tests {
         bytes
     }
 
-    #[tokio::test]
-    async fn only_managers_pass_the_queue_of_hosts() {
-        let (listener, queues) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), Queues::default());
-        let raft = hello("shoal-raft");
-        for (sent, passes) in [
-            (&raft[..], true),
-            (&raft[..raft.len() - 1], false),
-            (&hello("h2"), false),
-            (&hello("shoal-heartbeats"), false),
-            (b"GET /shoal-raft", false),
-        ] {
-            let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-            client.write_all(sent).await.unwrap();
-            let (stream, _) = listener.accept().await.unwrap();
-            assert_eq!(std::ptr::eq(queues.queue_of(&stream).await, &queues.raft), passes, "{sent:?}");
-            assert_eq!(stream.try_read(&mut [0; HELLO_BYTES]).unwrap(), sent.len());
+    #[test]
+    fn only_managers_pass_the_queue_of_hosts() {
+        let queues = Queues::default();
+        for (protocol, passes) in [("shoal-raft", true), ("h2", false), ("shoal-heartbeats", false)] {
+            let mut acceptor = Acceptor::default();
+            acceptor.read_tls(&mut &hello(protocol)[..]).unwrap();
+            let accepted = acceptor.accept().unwrap().unwrap();
+            assert_eq!(std::ptr::eq(queues.queue_of(&accepted.client_hello()), &queues.raft), passes, "{protocol}");
         }
     }
 }

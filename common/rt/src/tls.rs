@@ -58,12 +58,8 @@ fn setup(e: impl std::fmt::Display) -> SetupError {
 }
 
 /// The cryptography of every TLS connection.
-#[expect(deprecated, reason = "the tunnel needs ring too, and aws-lc would be a second library of C to build")]
 pub fn provider() -> Arc<CryptoProvider> {
-    let mut provider = rustls::crypto::ring::default_provider();
-    // rustls prefers P-384, with which a handshake takes several times as long.
-    provider.kx_groups.sort_by_key(|group| group.name() == rustls::NamedGroup::secp384r1);
-    Arc::new(provider)
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 fn roots(cas: Vec<CertificateDer<'static>>) -> Result<Arc<RootCertStore>, TlsError> {
@@ -166,7 +162,13 @@ impl ClientCertVerifier for Lenient {
 
 /// The configuration with which a node of the cluster connects to another.
 pub fn client(identity: &Identity, purpose: Purpose) -> Result<Arc<ClientConfig>, SetupError> {
-    let mut config = ClientConfig::builder_with_provider(provider())
+    let mut provider = provider();
+    if purpose == Purpose::Raft {
+        // A manager of 0.5 gives Raft its own queue only if the first message has at most 1,024 bytes. Later ones ask for
+        // the post-quantum key in a second round trip.
+        Arc::make_mut(&mut provider).kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    }
+    let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(setup)?
         .with_root_certificates(roots(identity.roots()).map_err(setup)?)

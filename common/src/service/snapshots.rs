@@ -66,7 +66,7 @@ impl<N> ServiceSpec<N> {
     }
 
     pub(super) fn check_snapshots(&self) -> Result<(), Invalid> {
-        let (policy, shown) = (&self.snapshots, humantime::format_duration);
+        let (policy, shown) = (&self.snapshots, crate::text::duration);
         for (field, time, shortest) in [
             ("snapshot-every", policy.interval(), SnapshotPolicy::SHORTEST),
             ("snapshot-keep", policy.keep, SnapshotPolicy::SHORTEST_KEEP),

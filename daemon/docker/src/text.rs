@@ -97,9 +97,7 @@ pub fn size(bytes: u64) -> String {
 
 /// Formats a time as `2026-01-31T13:00:00.123Z`.
 pub fn rfc3339(epoch_ms: u64) -> String {
-    // RFC 3339 ends with the year 9999, and humantime refuses later times.
-    let shown = Duration::from_millis(epoch_ms.min(253_402_300_799_999));
-    humantime::format_rfc3339_millis(std::time::UNIX_EPOCH + shown).to_string()
+    shoal_common::Timestamp(epoch_ms).rfc3339_millis()
 }
 
 /// A time before a log line. Docker always writes nine digits, and clients cut the line at a fixed length.

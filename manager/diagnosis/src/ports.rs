@@ -34,7 +34,8 @@ pub fn hosts(state: &State, questions: &[pb::PortQuestion]) -> Vec<NodeId> {
     let with_tasks =
         BTreeSet::from_iter(services.iter().flat_map(|id| state.tasks_of_service(*id)).flat_map(|it| it.node));
     let needs_proxy = questions.iter().any(|it| it.is_of_proxy);
-    let ready = state.nodes.values().filter(|it| it.liveness != Liveness::Down && it.description.level >= Level::OLDEST);
+    let ready =
+        state.nodes.values().filter(|it| it.liveness != Liveness::Down && it.description.level >= Level::OLDEST);
     let mut ready = Vec::from_iter(ready);
     ready.sort_by_cached_key(|it| (needs_proxy && !state.is_proxy_host(it), !with_tasks.contains(&it.id)));
     ready.into_iter().map(|it| it.id).collect()

@@ -48,13 +48,8 @@ impl std::fmt::Debug for CaMaterial {
     }
 }
 
-/// A key of P-256. `rcgen` would choose P-384, with which each handshake takes several times as long.
-pub(crate) fn new_key() -> Result<KeyPair, rcgen::Error> {
-    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
-}
-
 pub fn generate(cluster_id: &str) -> Result<CaMaterial, Error> {
-    let key = new_key()?;
+    let key = KeyPair::generate()?;
     let mut params = CertificateParams::default();
     // The random name lets hosts tell the certificates of one CA from those of the next.
     let own = format!("shoal CA {:016x}", rand::random::<u64>());
@@ -69,7 +64,7 @@ pub fn generate(cluster_id: &str) -> Result<CaMaterial, Error> {
 
 /// Creates a key (PKCS #8) and a signing request for it, both DER.
 pub fn signing_request() -> Result<(Vec<u8>, Vec<u8>), Error> {
-    let key = new_key()?.serialize_der();
+    let key = KeyPair::generate()?.serialize_der();
     let request = signing_request_of(&key)?;
     Ok((key, request))
 }
@@ -191,16 +186,6 @@ mod tests {
             data_path_port: 4789,
         };
         Ca::from_settings(&settings).unwrap()
-    }
-
-    #[test]
-    fn the_keys_of_the_authority_of_hosts_and_of_routes_are_of_p256() {
-        let of_route = crate::routes::pem::self_signed(&"shop.test".parse().unwrap()).unwrap().key.0;
-        let pems = [generate(CLUSTER).unwrap().key_pem, String::from_utf8(of_route).unwrap()];
-        let keys = pems.iter().map(|pem| KeyPair::from_pem(pem));
-        for key in keys.chain([KeyPair::try_from(signing_request().unwrap().0)]) {
-            assert!(key.unwrap().is_compatible(&rcgen::PKCS_ECDSA_P256_SHA256));
-        }
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Begins a rotation of the CA. The leader takes the further steps.
 
-use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyUsagePurpose};
+use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose};
 use shoal_common::trust::Certificate;
 use shoal_rt::{JoinToken, clock, tls::successor_name, token::CaDigest};
 use shoal_state::{CaSecrets, CaStep, Cluster};
 
-use super::{CA_LIFE, Ca, Error, der, generate, life, name, new_key};
+use super::{CA_LIFE, Ca, Error, der, generate, life, name};
 
 /// Creates the next CA, and has the current one sign a certificate that names it.
 pub(crate) fn begin(cluster: &Cluster) -> Result<CaStep, Error> {
@@ -17,7 +17,7 @@ pub(crate) fn begin(cluster: &Cluster) -> Result<CaStep, Error> {
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
     (params.not_before, params.not_after) = life(clock::now(), CA_LIFE);
     // Only the name in this certificate matters, so its key is thrown away.
-    let succession = params.signed_by(&new_key()?, &present.issuer)?;
+    let succession = params.signed_by(&KeyPair::generate()?, &present.issuer)?;
     Ok(CaStep::Begin {
         after: cluster.trust.step,
         present: Certificate(present.certificate_der),

@@ -10,14 +10,17 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpos
 use rustls::{
     RootCertStore,
     client::verify_server_name,
-    crypto::ring::sign::any_supported_type,
+    crypto::aws_lc_rs::sign::any_supported_type,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName},
     server::ParsedCertificate,
 };
 use shoal_common::{Timestamp, file::Content, route::HostName, text::cut};
 use shoal_state::{Certificate, CertificateSource};
 use time::{Duration, OffsetDateTime};
-use x509_parser::{certificate::X509Certificate, extensions::GeneralName, parse_x509_certificate, time::ASN1Time};
+use x509_parser::{
+    certificate::X509Certificate, extensions::GeneralName, oid_registry::OID_SIG_ED25519, parse_x509_certificate,
+    prelude::FromDer as _, public_key::PublicKey, time::ASN1Time, x509::SubjectPublicKeyInfo,
+};
 
 use blocks::Blocks;
 pub(crate) use blocks::encode_certificate;
@@ -106,8 +109,7 @@ fn own_certificate<'k>(
     all: &[Parsed<'_>],
     keys: &'k [PrivateKeyDer<'static>],
 ) -> Result<(usize, &'k PrivateKeyDer<'static>), String> {
-    let public = |key| Some((key, any_supported_type(key).ok()?.public_key()?.to_vec()));
-    let keys = Vec::from_iter(keys.iter().filter_map(public));
+    let keys = Vec::from_iter(keys.iter().filter_map(|key| Some((key, public_key(key)?))));
     if keys.is_empty() {
         return Err("its key cannot be used: expected RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519".to_owned());
     }
@@ -124,6 +126,19 @@ fn own_certificate<'k>(
         names if names.is_empty() => "its certificate has no DNS name as subjectAltName, which clients need".to_owned(),
         names => format!("its certificate is for {}, and not for {host}", shown(&names)),
     })
+}
+
+/// `None` unless the proxies of all hosts can sign with the key. Those of the last release lack P-521, ML-DSA and longer
+/// RSA keys.
+fn public_key(key: &PrivateKeyDer<'_>) -> Option<Vec<u8>> {
+    let public = any_supported_type(key).ok()?.public_key()?.to_vec();
+    let (_, info) = SubjectPublicKeyInfo::from_der(&public).ok()?;
+    let is_usable = match info.parsed() {
+        Ok(PublicKey::RSA(rsa)) => rsa.key_size() <= 4096,
+        Ok(PublicKey::EC(point)) => point.key_size() <= 384,
+        _ => info.algorithm.algorithm == OID_SIG_ED25519,
+    };
+    is_usable.then_some(public)
 }
 
 /// Puts each certificate before its issuer. Other CAs come last, because a client may find another path through them.
@@ -157,7 +172,7 @@ pub(crate) fn self_signed(host: &HostName) -> Result<Certificate, String> {
 }
 
 fn sign(host: &HostName) -> Result<String, rcgen::Error> {
-    let (key, mut params) = (crate::ca::new_key()?, CertificateParams::new([host.to_string()])?);
+    let (key, mut params) = (rcgen::KeyPair::generate()?, CertificateParams::new([host.to_string()])?);
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, "Shoal self-signed");
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];

@@ -127,7 +127,8 @@ impl<'a> Stage<'a> {
                 let ended = self.shoal(&format!("inspect {task} --format {{{{.State.FinishedAt}}}}"))?;
                 let address = self.address(&host)?;
                 let pulled = *self.proxy.record().last_blob.get(&address).context("a pull")?;
-                ensure!(begun < pulled && pulled < humantime::parse_rfc3339(&ended)?, "{task} ended before the pull");
+                let ended = std::time::UNIX_EPOCH + shoal_common::time::since_1970(&ended).context("a time")?;
+                ensure!(begun < pulled && pulled < ended, "{task} ended before the pull");
             }
         }
         let mut record = self.proxy.record();

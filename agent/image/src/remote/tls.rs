@@ -67,7 +67,7 @@ impl Certificates {
         let verifier = Verifier::new(self.trusted, provider.signature_verification_algorithms);
         let builder = ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
-            .expect("ring has cipher suites for TLS 1.2 and 1.3")
+            .expect("the provider has cipher suites for TLS 1.2 and 1.3")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         match self.client {

@@ -128,6 +128,15 @@ async fn a_head_has_a_limit_and_an_unknown_name_no_route() {
 }
 
 #[tokio::test]
+async fn a_client_with_a_post_quantum_key_is_not_asked_for_another() {
+    let front = Front::start(true);
+    let stream = front.certify(NAME).connect(NAME.try_into().unwrap(), front.connect().await.0).await.unwrap();
+    let (_, session) = stream.get_ref();
+    assert_eq!(session.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519MLKEM768);
+    assert_eq!(session.handshake_kind(), Some(rustls::HandshakeKind::Full));
+}
+
+#[tokio::test]
 async fn grpc_passes_from_tls_to_h2c_with_its_trailers() {
     let (front, (task, backend)) = (Front::start(true), Task::listen().await);
     front.lead_to([Backend { is_h2c: true, ..backend }]);

@@ -1,15 +1,14 @@
 //! Sends a container's lines to journald or syslog, besides its log. A thread does that, so a slow or dead receiver loses
 //! lines and never blocks the container.
 
-use chrono::{DateTime, Local, TimeZone, Utc};
+use jiff::tz::TimeZone;
 use rustix::net::{RecvFlags, recv};
-use shoal_common::label;
+use shoal_common::{Timestamp, label};
 use shoal_common::{
     port::Protocol,
     service::log::{Forward, Server, Sink, Syslog},
 };
 use std::{
-    fmt::Display,
     io::{self, Write as _},
     net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream, ToSocketAddrs as _, UdpSocket},
     os::unix::net::UnixDatagram,
@@ -20,7 +19,7 @@ use std::{
         mpsc::{Receiver, SyncSender, TrySendError, sync_channel},
     },
     thread,
-    time::{Duration, Instant, SystemTime},
+    time::{Duration, Instant},
 };
 
 use super::{LogLine, LogStream};
@@ -223,8 +222,9 @@ fn is_closed(stream: &TcpStream) -> bool {
 }
 
 /// A time as RFC 3164 §4.1.2 writes it. The format has no zone, and means the sender's.
-fn local_time<Zone: TimeZone<Offset: Display>>(time: SystemTime, zone: &Zone) -> String {
-    DateTime::<Utc>::from(time).with_timezone(zone).format("%b %e %H:%M:%S").to_string()
+fn local_time(time: Timestamp, zone: &TimeZone) -> String {
+    let time = TimeZone::UTC.to_timestamp(time.utc()).unwrap_or_default();
+    zone.to_datetime(time).strftime("%b %e %H:%M:%S").to_string()
 }
 
 impl Origin {
@@ -240,12 +240,12 @@ impl Origin {
             );
         };
         let priority = syslog.facility.unwrap_or(3) * 8 + severity;
-        let time = std::time::UNIX_EPOCH + Duration::from_millis(line.time_ms);
+        let time = Timestamp(line.time_ms);
         if syslog.is_rfc5424 {
-            return format!("<{priority}>1 {} {host} {tag:.48} - - - {text}\n", humantime::format_rfc3339_millis(time));
+            return format!("<{priority}>1 {} {host} {tag:.48} - - - {text}\n", time.rfc3339_millis());
         }
         match &syslog.server {
-            Some(_) => format!("<{priority}>{} {host} {tag}: {text}\n", local_time(time, &Local)),
+            Some(_) => format!("<{priority}>{} {host} {tag}: {text}\n", local_time(time, &TimeZone::system())),
             // The host's syslog daemon adds the time and the host name itself.
             None => format!("<{priority}>{tag}: {text}\n"),
         }
@@ -285,10 +285,10 @@ mod tests {
         forwarder.send(&encoded);
         drop(forwarder);
         server.accept().unwrap().0.read_to_string(&mut got).unwrap();
-        let day = SystemTime::UNIX_EPOCH + Duration::from_secs(86_400);
-        let time = local_time(day, &Local);
+        let day = Timestamp(86_400_000);
+        let time = local_time(day, &TimeZone::system());
         assert_eq!(got, format!("<27>{time} w1 shop/web.1: one\n<27>{time} w1 shop/web.1: two\n"));
-        assert_eq!(local_time(day, &chrono::FixedOffset::east_opt(7200).unwrap()), "Jan  2 02:00:00");
+        assert_eq!(local_time(day, &TimeZone::fixed(jiff::tz::offset(2))), "Jan  2 02:00:00");
     }
 
     #[test]

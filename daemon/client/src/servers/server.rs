@@ -142,14 +142,9 @@ impl Server {
         is_installed.unwrap_or(false)
     }
 
-    async fn try_package(
-        &mut self,
-        packages: &[PathBuf],
-        architecture: &str,
-    ) -> Result<(), Error> {
+    async fn try_package(&mut self, packages: &[PathBuf], architecture: &str) -> Result<(), Error> {
         let is_installed = self.stage(packages, architecture).await?;
-        let (line, script) =
-            (format!("sh -s -- --check {STAGED}"), [INSTALL, PACKAGE_FACTS, START_FACT].concat());
+        let (line, script) = (format!("sh -s -- --check {STAGED}"), [INSTALL, PACKAGE_FACTS, START_FACT].concat());
         let said = self.run("cannot use the package", &line, script.as_bytes()).await?;
         self.package_level = facts(&said, "level").next().and_then(|level| level.parse().ok());
         let needs_package = !is_installed || facts(&said, "runs").next().is_none();

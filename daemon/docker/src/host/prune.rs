@@ -1,7 +1,7 @@
 //! Decides which containers, images and volumes a prune removes.
 
 use shoal_common::Invalid;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
 use crate::{
     Labels,
@@ -59,9 +59,8 @@ fn values(filters: &Filters, key: &str) -> Vec<String> {
 fn time_ms(text: &str, now_ms: u64) -> Result<u64, Invalid> {
     let millis = |span: Duration| u64::try_from(span.as_millis()).ok();
     let seconds = || millis(Duration::try_from_secs_f64(text.parse().ok()?).ok()?);
-    let ago = || Some(now_ms.saturating_sub(millis(humantime::parse_duration(text).ok()?)?));
-    let date = |text: &str| millis(humantime::parse_rfc3339_weak(text).ok()?.duration_since(UNIX_EPOCH).ok()?);
-    let read = seconds().or_else(ago).or_else(|| date(text)).or_else(|| date(&format!("{text}T00:00:00")));
+    let ago = || Some(now_ms.saturating_sub(millis(shoal_common::parse::duration(text).ok()?)?));
+    let read = seconds().or_else(ago).or_else(|| millis(shoal_common::time::since_1970(text)?));
     read.ok_or_else(|| {
         Invalid::new("filters.until", text, "a duration such as 24h, a time in UTC, or seconds since 1970")
     })

@@ -1,10 +1,10 @@
 //! Schedules that would not save the data, and changes that leave data with fewer snapshots.
 
-use humantime::format_duration;
 use shoal_common::{
     Invalid, Name,
     service::{ServiceSpec, SnapshotPolicy},
     setting::GIVES_UP,
+    text,
 };
 use shoal_state::{Service, State};
 use std::{path::Path, time::Duration};
@@ -52,7 +52,7 @@ fn expiring(old: Option<&Service>, new: &Service, state: &State) -> Option<Strin
             "it may have snapshots that are older than {}, and the next prune would delete them; give a longer 'keep' or \
              '--snapshot-keep'. To delete them, add 'x-shoal-gives-up: [{SNAPSHOTS}]' to the service, or the label \
              {}={SNAPSHOTS}",
-            shown(keep),
+            text::duration(keep),
             GIVES_UP.key()
         )
     })
@@ -64,15 +64,17 @@ pub(super) fn weakened(old: Option<&Service>, new: &Service, before: &State) -> 
     let removed = || before.claims_of_service(name).next().and(before.former_snapshots(name));
     let Some(was) = old.map(|old| &old.spec.snapshots).or_else(removed) else { return Vec::new() };
     let schedule = match (was.interval(), is.interval()) {
-        (Some(was), None) => Some(format!("{name} no longer gets a snapshot every {}", shown(was))),
-        (Some(was), Some(is)) if is > was => {
-            Some(format!("{name} gets a snapshot every {} instead of every {}", shown(is), shown(was)))
-        }
+        (Some(was), None) => Some(format!("{name} no longer gets a snapshot every {}", text::duration(was))),
+        (Some(was), Some(is)) if is > was => Some(format!(
+            "{name} gets a snapshot every {} instead of every {}",
+            text::duration(is),
+            text::duration(was)
+        )),
         (Some(_) | None, Some(_)) | (None, None) => None,
     };
     let has_snapshots = old.is_none_or(|old| before.snapshots.repository_of(&old.spec.name).is_some());
     let kept = match (was.retention(), is.retention()) {
-        (Some(was), Some(is)) if is < was => Some((shown(was), is)),
+        (Some(was), Some(is)) if is < was => Some((text::duration(was), is)),
         (None, Some(is)) if has_snapshots => Some(("ever".to_owned(), is)),
         (Some(_) | None, Some(_) | None) => None,
     };
@@ -85,7 +87,7 @@ pub(super) fn weakened(old: Option<&Service>, new: &Service, before: &State) -> 
 }
 
 fn shortened(name: &Name, was: &str, is: Duration) -> String {
-    let is = shown(is);
+    let is = text::duration(is);
     format!("the snapshots of {name} are kept for {is} instead of for {was}, so the next prune deletes older ones")
 }
 
@@ -114,14 +116,5 @@ pub(super) fn of_stack(name: &Name, before: &State, after: &State) -> Vec<String
 }
 
 fn described(policy: &SnapshotPolicy) -> Option<String> {
-    Some(format!("every {}, kept for {}", shown(policy.interval()?), shown(policy.retention()?)))
-}
-
-/// Whole days stay days, as users write them.
-fn shown(time: Duration) -> String {
-    const DAY_SECS: u64 = 24 * 3600;
-    match time.as_secs() {
-        secs if secs > 0 && secs % DAY_SECS == 0 => format!("{}d", secs / DAY_SECS),
-        _ => format_duration(time).to_string(),
-    }
+    Some(format!("every {}, kept for {}", text::duration(policy.interval()?), text::duration(policy.retention()?)))
 }

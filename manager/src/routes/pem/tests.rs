@@ -78,7 +78,9 @@ fn a_text_that_cannot_be_used_is_refused_with_its_cause() {
     let [key, own, middle, _] = &parts(&["a.test"]);
     let ([other_key, other, ..], [bare_key, bare, ..]) = (parts(&["b.test", "c.test"]), parts(&[]));
     let old_style = "-----BEGIN RSA PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\n\nAAAA\n-----END RSA PRIVATE KEY-----";
+    let p521 = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P521_SHA512).unwrap().serialize_pem();
     let cases = [
+        (format!("{own}{p521}"), "its key cannot be used"),
         (format!("{other}{other_key}"), "its certificate is for b.test, c.test, and not for a.test"),
         (format!("{bare}{bare_key}"), "its certificate has no DNS name"),
         (format!("{own}{other_key}"), "its key does not belong"),

@@ -141,10 +141,7 @@ impl Source {
             met.statuses.insert(path.to_owned(), if is_gits { FileStatus::Committed } else { status });
             // A pipeline often clones into a temporary directory, which has the mode 0700.
             let mut closed = path.ancestors().find(|it| met.closed.contains(*it));
-            if closed.is_none()
-                && is_closed(about)
-                && !(is_top && git::is_repository(&self.path))
-            {
+            if closed.is_none() && is_closed(about) && !(is_top && git::is_repository(&self.path)) {
                 met.closed.insert(path.to_owned());
                 closed = Some(path);
             }

@@ -143,8 +143,7 @@ pub(super) async fn prepare(daemon: &Connection, a: &Up, purpose: Purpose) -> Re
     defaults::apply(&mut draft.specs);
     let scope = Scope { services: selection.deployed.clone() };
     let examiner = (purpose != Purpose::OneOff).then_some(&client);
-    let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner).await
-    {
+    let packed = match mounts::settle(&mut draft.specs, &stack, &names, (&deployed, &scope), examiner).await {
         Ok((packed, said)) => {
             said.iter().for_each(|it| if it.starts_with("warning:") { out::note(it) } else { notes.once(it) });
             packed
