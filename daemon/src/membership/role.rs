@@ -259,8 +259,8 @@ impl RoleController {
         leading.forever("probe of queues", async move { ended.run_until_cancelled(probing).await.unwrap_or(()) });
         let (member, fatal) = (manager.consensus.clone(), leading.fatal().clone());
         let full = lost.clone();
-        let (ended, locking) = (leading.shutdown(), lock::run(manager.clone(), self.config.raft_dir()));
-        leading.forever("lock of the log", async move { ended.run_until_cancelled(locking).await.unwrap_or(()) });
+        let locking = lock::run(manager.clone(), self.config.raft_dir(), leading.shutdown().cancelled_owned());
+        leading.forever("lock of the log", locking);
         let (ended, copying) =
             (leading.shutdown(), audit::run(manager.clone(), self.config.data_dir.join(crate::AUDIT)));
         leading.forever("audit", async move { ended.run_until_cancelled(copying).await.unwrap_or(()) });

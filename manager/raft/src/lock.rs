@@ -80,6 +80,9 @@ pub fn unlock(dir: &Path, with: &UnlockKey) -> io::Result<bool> {
 
 /// Encrypts the file `key` with the cluster's current unlock key, or stores it unencrypted for `None`.
 pub fn keep(dir: &Path, locked_with: Option<&UnlockKey>) -> io::Result<()> {
+    // A caller that was cancelled may have left a call running, whose last step erases the file that it has read.
+    static TURN: Mutex<()> = Mutex::new(());
+    let _turn = TURN.lock();
     let dir = dir.canonicalize()?;
     let Some(old) = read(&dir)? else { return Ok(()) };
     let is_locked = old.starts_with(LOCKED);

@@ -16,13 +16,36 @@ const RETRY: Duration = Duration::from_secs(5);
 /// The pause between two checks of the state.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs for as long as the manager does.
-pub async fn run(manager: Manager, raft_dir: PathBuf) {
-    let mut states = Paced::new(manager.consensus.state(), PAUSE);
+/// Runs until the manager has `ended`. A key that has come just before is still applied, because the log may stay on the disk.
+pub async fn run(manager: Manager, raft_dir: PathBuf, ended: impl Future<Output = ()>) {
     let mut done = None;
+    tokio::select! {
+        () = follow(&manager, &raft_dir, &mut done) => {}
+        () = ended => {}
+    }
+    // Before the first success, the state may be that of an old entry, with a key that nobody has any more.
+    if done.is_none() {
+        return;
+    }
+    let wanted = key(&manager.consensus.state().borrow());
+    if wanted != done
+        && let Some(wanted) = wanted
+        && let Err(error) = store(&raft_dir, wanted).await
+    {
+        tracing::warn!(error, "cannot lock this manager's log with the cluster's unlock key");
+    }
+}
+
+/// The cluster's unlock key, if the state has a cluster.
+fn key(state: &State) -> Option<Option<UnlockKey>> {
+    state.cluster.as_ref().map(|cluster| cluster.unlock_key.clone())
+}
+
+async fn follow(manager: &Manager, raft_dir: &Path, done: &mut Option<Option<UnlockKey>>) {
+    let mut states = Paced::new(manager.consensus.state(), PAUSE);
     loop {
         drop(states.borrow_and_update());
-        if let Err(error) = keep(&manager, &raft_dir, &mut done).await {
+        if let Err(error) = keep(manager, raft_dir, done).await {
             tracing::warn!(error, "cannot lock this manager's log with the cluster's unlock key yet");
             sleep(RETRY).await;
             continue;
@@ -35,7 +58,6 @@ pub async fn run(manager: Manager, raft_dir: PathBuf) {
 
 /// Locks the store with the cluster's unlock key if that key has changed. `done` is the key of the last successful call.
 async fn keep(manager: &Manager, raft_dir: &Path, done: &mut Option<Option<UnlockKey>>) -> Result<(), String> {
-    let key = |state: &State| state.cluster.as_ref().map(|cluster| cluster.unlock_key.clone());
     if key(&manager.consensus.state().borrow()) == *done {
         return Ok(());
     }
@@ -48,9 +70,13 @@ async fn keep(manager: &Manager, raft_dir: &Path, done: &mut Option<Option<Unloc
         }
     };
     let Some(wanted) = key(&state) else { return Ok(()) };
-    let (dir, with) = (raft_dir.to_owned(), wanted.clone());
-    let kept = tokio::task::spawn_blocking(move || shoal_raft::lock::keep(&dir, with.as_ref())).await;
-    kept.map_err(|error| error.to_string())?.map_err(|error| error.to_string())?;
+    store(raft_dir, wanted.clone()).await?;
     *done = Some(wanted);
     Ok(())
+}
+
+async fn store(raft_dir: &Path, with: Option<UnlockKey>) -> Result<(), String> {
+    let dir = raft_dir.to_owned();
+    let kept = tokio::task::spawn_blocking(move || shoal_raft::lock::keep(&dir, with.as_ref())).await;
+    kept.map_err(|error| error.to_string())?.map_err(|error| error.to_string())
 }
