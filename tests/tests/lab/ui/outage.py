@@ -56,6 +56,8 @@ def six_tabs_follow(lab, page, url):
 
 
 def a_log_is_searched_as_it_is_shown_and_outlasts_its_host_and_its_service(lab, page, url):
+    # The page asks only for the last lines of a log, so the first line must be recent.
+    create_counter(lab, "one")
     page.open(f"{url}#/service?name=count&search=one%201")
     wait_for("the visible text", lambda: "one 1" in page.texts(".log samp"))
     page.open(f"{url}#/service?name=count")
@@ -137,7 +139,6 @@ def main(program, name, url):
     lab = Lab(program, name)
     lab.shoal("network", "create", "--driver", "overlay", "--ipv6", "--subnet", "10.77.0.0/24", "front")
     lab.shoal(*CREATE, "--name", "web", "--network", "front", "--replicas", "3", "page", "serve")
-    create_counter(lab, "one")
     with browsing(url) as page:
         six_tabs_follow(lab, page, url)
         a_log_is_searched_as_it_is_shown_and_outlasts_its_host_and_its_service(lab, page, url)
