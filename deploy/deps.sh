@@ -80,7 +80,8 @@ missing_for_test() {
     have skopeo || echo skopeo
     have buildah || echo buildah
     have gunicorn || echo gunicorn
-    [ -x /usr/bin/node ] || echo nodejs
+    # For Node.js.
+    compgen -G '/usr/lib/*/libatomic.so.1' >/dev/null || echo libatomic1
     have htpasswd || echo apache2-utils
     have openssl || echo openssl
     have getfattr || echo attr
@@ -174,8 +175,36 @@ unpack() (
 # Whether a program is there with its libraries, which a new machine lacks if it gets an old `target`.
 can_run() { have "$1" && ! ldd "$(command -v "$1")" 2>/dev/null | grep 'not found' >/dev/null; }
 
+# The tests' applications run in containers that mount this machine's /usr.
+test_node=/usr/local/lib/node-26/node
+node_downloaded=v26.15.1
+
+is_node_26() { [[ $("$1" --version 2>/dev/null) == v26.* ]]; }
+
+# Downloads Node.js into the directory, and prints the path of its program.
+download_node() {
+    local url=https://nodejs.org/dist/$node_downloaded name listed
+    name=node-$node_downloaded-linux-$(uname -m | sed 's/x86_64/x64/; s/aarch64/arm64/')
+    curl --proto '=https' -fsS --retry 3 -o "$1/node.tar.xz" "$url/$name.tar.xz" &&
+        listed=$(curl --proto '=https' -fsS --retry 3 "$url/SHASUMS256.txt" | grep -F "  $name.tar.xz") &&
+        [ "${listed%% *}  -" = "$(sha256sum <"$1/node.tar.xz")" ] &&
+        tar -xf "$1/node.tar.xz" -C "$1" "$name/bin/node" && echo "$1/$name/bin/node"
+}
+
+install_node() {
+    local dir found status=0
+    echo "deps: installing $test_node"
+    # A copy of this machine's own works unless that has libraries beside it.
+    is_node_26 node && install -D "$(node --print process.execPath)" "$test_node" && is_node_26 "$test_node" && return
+    dir=$(mktemp -d) || return
+    found=$(download_node "$dir") && install -D "$found" "$test_node" || status=1
+    rm -rf "$dir"
+    return $status
+}
+
 unpack_for_test() {
     local server
+    is_node_26 "$test_node" || install_node || return
     can_run dockerd && have docker || unpack docker.io || return
     # Debian 13 has packages of their own for this and for promtool.
     have docker || unpack docker-cli || return
@@ -199,12 +228,12 @@ unpack_for_test() {
 
 # Downloads rustup from the server of the toolchains, so that no other server is needed, and checks its digest.
 install_rustup() {
-    local url dir
+    local url dir listed
     url=https://static.rust-lang.org/rustup/dist/$(uname -m)-unknown-linux-gnu/rustup-init
     dir=$(mktemp -d) || return
     curl --proto '=https' --tlsv1.2 -fsS --retry 3 -o "$dir/rustup-init" "$url" &&
-        curl --proto '=https' --tlsv1.2 -fsS --retry 3 "$url.sha256" |
-        (cd "$dir" && awk '{ print $1 "  rustup-init" }' | sha256sum --check --status) &&
+        listed=$(curl --proto '=https' --tlsv1.2 -fsS --retry 3 "$url.sha256") &&
+        [ "${listed%% *}  -" = "$(sha256sum <"$dir/rustup-init")" ] &&
         chmod +x "$dir/rustup-init" &&
         "$dir/rustup-init" -y -q --no-modify-path --default-toolchain "$rust_installed" --profile minimal --component rustfmt --component clippy
     local status=$?

@@ -33,7 +33,7 @@ services:
 "#;
 
 const GUNICORN: &str = "/usr/bin/python3 -B -m gunicorn --bind :80 --chdir /app --graceful-timeout 1 app:site";
-const NODE: &str = "/usr/bin/node /app/app.js";
+const NODE: &str = "/usr/local/lib/node-26/node /app/app.js";
 const HEALTH: &str = "healthcheck: {test: [CMD, wget, -qO-, 'http://127.0.0.1/']}";
 
 const APP_JS: &str = r#"
@@ -206,9 +206,9 @@ x-node: &node {<<: *usual, volumes: ["./app:/app:ro", "/usr:/usr:ro", "/lib:/lib
 services:
   web:
     <<: *node
-    command: [/usr/bin/node, -e, "net.createServer(c => stream.pipeline(c, net.connect(80, 'api'), c, () => {})).listen(80)"]
+    command: [/usr/local/lib/node-26/node, -e, "net.createServer(c => stream.pipeline(c, net.connect(80, 'api'), c, () => {})).listen(80)"]
     x-shoal-routes: ["shop.test:80"]
-  api: {<<: *node, command: /usr/bin/node /app/app.js, environment: ["RELEASE=${API:-one}"]}
+  api: {<<: *node, command: /usr/local/lib/node-26/node /app/app.js, environment: ["RELEASE=${API:-one}"]}
   worker:
     <<: *usual
     environment: ["RELEASE=${WORKER:-one}"]
@@ -300,7 +300,7 @@ x-node: &node
   stop_signal: SIGKILL
   deploy: {update_config: {monitor: 1s}}
   volumes: ["./app:/app:ro", "/usr:/usr:ro", "/lib:/lib:ro", "/lib64:/lib64:ro"]
-  command: /usr/bin/node /app/app.js
+  command: /usr/local/lib/node-26/node /app/app.js
   environment: [RELEASE=errors]
 services:
   web: {<<: *node, environment: [], x-shoal-routes: ["shop.test:80"]}

@@ -10,9 +10,9 @@ x-usual: &usual
 services:
   migrate:
     <<: *usual
-    command: sh -c 'echo run >>jobs.log; /usr/bin/node migrate.js'
+    command: sh -c 'echo run >>jobs.log; /usr/local/lib/node-26/node migrate.js'
   web:
     <<: *usual
-    command: /usr/bin/node server.js
+    command: /usr/local/lib/node-26/node server.js
     depends_on: {migrate: {condition: service_completed_successfully}}
     x-shoal-routes: ["node.test:80"]
