@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs the checks of the project:
 #     test.sh                      the short suite: nearly all tests of the crates, and labs for the core
-#     test.sh --rest               what CI runs after it: lint, the other tests, and three virtual machines
+#     test.sh --rest               what CI runs after it: lint, the other tests, three virtual machines, and seeds of the simulation
 #     test.sh --full               both, the slow tests, and all that needs a second build; run it before a release
 #     test.sh --changed [COMMIT]   lint, and the tests for what has changed since COMMIT (default: HEAD)
 #     test.sh --quick              only the tests that need no root
@@ -175,7 +175,7 @@ left_out() {
     ! is short ||
         echo "== left out: $(tests_in long rest | wc -l) longer tests, lint and three virtual machines; run ./deploy/test.sh --rest as root"
     ! is quick short rest ||
-        echo "== left out: $(tests_in slow | wc -l) slow tests, the simulation and others' newer programs; run ./deploy/test.sh --full as root"
+        echo "== left out: $(tests_in slow | wc -l) slow tests, the long simulation and others' newer programs; run ./deploy/test.sh --full as root"
 }
 
 fetch </dev/null >"$work/fetched" 2>&1 &
@@ -206,6 +206,7 @@ if is rest full || changed '^\.github/'; then step_with micromamba workflows dep
 [ -z "$linter" ] || step lint linted
 # The simulation has a build of its own, and uses all cores.
 if is full || changed '^manager/(raft|state)/'; then step simulation counted tests/scripts/simulate.sh --check; fi
+! is rest || step simulation tests/scripts/simulate.sh --short
 [ -z "$tools" ] || step left left
 
 is short quick || slowest

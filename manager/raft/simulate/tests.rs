@@ -1,4 +1,4 @@
-//! The part of the simulation that CI runs.
+//! What `simulate.sh --check` runs.
 
 #![allow(clippy::unwrap_used)]
 

@@ -181,8 +181,8 @@ impl Cluster {
         match opened {
             Ok(member) => {
                 oracle::note(&format!("{node} starts"));
-                // A restart often installs a newer version.
-                if oracle::level_of(node) < Level::KNOWN && self.dice.percent(30) {
+                // A restart often installs a newer version. That one would add no voters to the cluster of an earlier release.
+                if oracle::level_of(node) < Level::KNOWN && self.dice.percent(30) && !oracle::is_earlier_release() {
                     oracle::knows(node, Level::KNOWN);
                 }
                 if let Some(owed) = oracle::owes(node)

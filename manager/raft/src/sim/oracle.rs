@@ -70,6 +70,8 @@ struct Oracle {
     promised: BTreeMap<NodeId, BTreeMap<u64, LogId>>,
     /// Whether a disk was reverted. Raft promises nothing then, so entries are no longer compared.
     has_two_histories: bool,
+    /// Whether the entries stand for those of an earlier release. This one's levels of commands begin at [`Level::OLDEST`].
+    is_earlier_release: bool,
     wrong: Option<String>,
     trace: Trace,
 }
@@ -150,6 +152,10 @@ pub(crate) fn fingerprint(entry: &Entry) -> Fingerprint {
             Level(0)
         }
         EntryPayload::Blank => Level(0),
+        // A leader of any release logs it once the state has timelines, and the state's level is checked too.
+        EntryPayload::Normal(logged) if matches!(logged.0.command, shoal_state::Command::BeginTimeline { .. }) => {
+            Level(0)
+        }
         EntryPayload::Normal(logged) => logged.0.command.level(),
     };
     Fingerprint { sum: Sha256::digest(codec::encode(entry).unwrap_or_default()).into(), level }
@@ -216,7 +222,7 @@ impl Oracle {
 
     /// Checks that every manager can read the entry and knows the present level.
     fn levels(&self, now: &Agreed, state: &State) -> Option<String> {
-        let needs = now.entry.level.max(state.level);
+        let needs = if self.is_earlier_release { state.level } else { now.entry.level.max(state.level) };
         // A host that is just becoming a manager has reported its level.
         let knows = |node: &Node| self.known.get(&node.id).copied().unwrap_or(node.description.level);
         let behind = state.managers().find(|manager| knows(manager) < needs)?;
@@ -334,6 +340,14 @@ pub(super) fn read(floor: u64, state: &State) {
 pub(super) fn knows(node: NodeId, level: Level) {
     note(&format!("{node} knows level {level}"));
     with(|oracle| oracle.known.insert(node, level));
+}
+
+pub(super) fn set_earlier_release(is_on: bool) {
+    with(|oracle| oracle.is_earlier_release = is_on);
+}
+
+pub(super) fn is_earlier_release() -> bool {
+    with(|oracle| oracle.is_earlier_release)
 }
 
 pub(super) fn level_of(node: NodeId) -> Level {

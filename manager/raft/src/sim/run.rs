@@ -172,7 +172,10 @@ fn is_wrong() -> bool {
 
 impl Scenario {
     async fn tell(&mut self, voters: u64, dice: &mut Dice) -> Vec<oneshot::Receiver<()>> {
-        if !self.found(voters).await {
+        oracle::set_earlier_release(self.old < Level::OLDEST);
+        let is_founded = self.found(voters).await;
+        oracle::set_earlier_release(false);
+        if !is_founded {
             return Vec::new();
         }
         let clients = (0..dice.between(2, 4)).map(|nth| self.client(nth, dice.fork(10 + nth))).collect();
