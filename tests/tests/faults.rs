@@ -1,6 +1,6 @@
 //! Tries each fault once. `tests/scripts/faults.sh` repeats them.
 
-use shoal_tests::faults::{ROWS, Stage, Tally, attempt};
+use shoal_tests::faults::{PLANTED, ROWS, Stage, Tally, attempt};
 
 /// The size of a manager's disk.
 const DISK_MEGABYTES: u32 = 96;
@@ -14,6 +14,13 @@ fn harmless(names: &[&str]) {
         eprintln!("{}", tally.line(row));
         assert!(tally.is_harmless(), "{}: {:#?}", row.name, tally.complaints());
     }
+}
+
+#[test]
+fn writes_that_were_not_synced_are_found_lost() {
+    let stage = Stage::new().unwrap().with_disks(DISK_MEGABYTES).unwrap();
+    let harm = attempt(&stage, &PLANTED, 0).unwrap().harm;
+    assert!(!harm.lost.is_empty(), "{harm:?}");
 }
 
 #[test]

@@ -14,7 +14,7 @@ mod tampering;
 pub use disk::Disk;
 pub use history::Harm;
 pub use load::Load;
-pub use rows::{ROWS, Row};
+pub use rows::{PLANTED, ROWS, Row};
 pub use stage::Stage;
 
 use std::time::{Duration, Instant};

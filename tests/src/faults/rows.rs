@@ -175,6 +175,25 @@ pub const ROWS: &[Row] = &[
     },
 ];
 
+/// A fault that does lose writes, to show that an attempt notices that.
+pub const PLANTED: Row = Row {
+    name: "syncs-skipped",
+    what: "power cut of all managers, whose syncs have done nothing",
+    fault: power_cut_without_syncs,
+    clients: 16,
+    needs_disks: true,
+};
+
+fn power_cut_without_syncs(stage: &Stage) -> anyhow::Result<()> {
+    // Nothing is checked of them, and a worker that has seen the lost entries would refuse the shorter log.
+    stage.lab.lab(["stop", "w1", "w2"])?.success()?;
+    let skipping = MANAGERS.map(|host| Tampering::begin(stage, host, "fsync,fdatasync", "retval=0"));
+    let _skipping = skipping.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+    stage.shoal("m1", &["network", "create", "-d", "overlay", "unsynced"])?;
+    power_cut(stage, &MANAGERS)?;
+    stage.start(&["w1", "w2"])
+}
+
 fn leader_killed(stage: &Stage) -> anyhow::Result<()> {
     let leader = stage.leader()?;
     stage.lab.lab(["kill", &leader])?.success()?;
