@@ -225,27 +225,24 @@ fn one_directory_stays_one_for_replicas_readers_checkouts_and_a_renamed_service(
 }
 
 #[test]
-fn a_service_with_the_defaults_of_0_2_is_announced_and_gets_the_present_ones_without_a_new_task() -> anyhow::Result<()>
-{
+fn a_service_with_the_defaults_of_0_2_gets_the_present_ones_without_a_new_task() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 0 }, |lab| {
         lab.import("page")?;
         let project = Project { lab, dir: lab.dir("m1")?.join("shop") };
         let keys = "image: page, command: idle, healthcheck: {disable: true}, deploy: {replicas: 1}";
         project.write("compose.yaml", &format!("services: {{worker: {{{keys}}}}}"))?;
         let up = |flags: &str| project.sh(&format!("shoal up --resolve-image never {flags}"));
-        let check = || project.sh("shoal cluster upgrade --check")?.success();
         let tasks = || project.sh("shoal stack ps -q shop")?.success();
         up("")?.success()?;
         let as_of_0_2 = "--label-rm shoal.resolve-self --label-add shoal.defaults=0.2 --restart-condition any";
         project.sh(&format!("shoal service update --detach {as_of_0_2} shop_worker"))?.success()?;
-        let (before, notice) = (tasks()?, "a task that exits with 0 stays down");
+        let before = tasks()?;
 
-        has(&check()?, notice)?;
         let planned = up("--dry-run")?;
         has(&planned.stdout, "restart.condition")?;
-        has(&planned.failure(2)?, notice)?;
-        has(&up("2>&1")?.success()?, notice)?;
-        ensure!(tasks()? == before && !check()?.contains("shop_worker"));
+        planned.failure(2)?;
+        up("")?.success()?;
+        ensure!(tasks()? == before);
         up("--dry-run")?.success().map(drop)
     })
 }
