@@ -242,7 +242,7 @@ impl fmt::Display for Report {
 /// The highest feature level that a program knows.
 fn level_of(program: &Path) -> anyhow::Result<Level> {
     let said = String::from_utf8(Command::new(program).arg("version").output()?.stdout)?;
-    let level = said.split("feature level ").nth(1).and_then(|rest| rest.split(')').next()?.parse().ok());
+    let level = said.split("feature level ").nth(1).and_then(|rest| rest.split([')', ',']).next()?.parse().ok());
     Ok(Level(level.unwrap_or_default()))
 }
 

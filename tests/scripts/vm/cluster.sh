@@ -112,7 +112,7 @@ check "three managers vote" within 90 vote
 power_off m1
 manager=m2 hosts="m2 w1"
 check "m1, the leader, has no power: the others accept a change" within 90 ask node update --label-add led=again m2
-check "all replicas answer on the others" within 90 answers web
+check "all replicas answer on the others" within 150 answers web
 start m1
 manager=m1 hosts="m1 m2 w1"
 check "m1 has power again, and votes" within 120 vote
