@@ -101,7 +101,8 @@ nfs() {
     within_a_minute shoal service rm writer
     unmounted() { ! mounted; }
     eventually 'NFS: the host lets go of the server with the last task' unmounted
-    within_a_minute shoal volume rm shared
+    # The host removes the task's container a moment after it has ended.
+    eventually 'NFS: the volume is removed' shoal volume rm shared
     holds 'NFS: the data stay on the server when the volume is removed' contains here cat /srv/nfs/a
     rpc.nfsd 0
     kill "$(pidof rpc.mountd)"
