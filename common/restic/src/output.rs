@@ -22,7 +22,8 @@ pub(crate) fn listed(json: &[u8]) -> Option<Vec<Listed>> {
         tags: Option<Vec<String>>,
     }
     let read = |Row { id, time, hostname, tags }: Row| {
-        let time = Timestamp::parse(&time).unwrap_or_default();
+        let time: jiff::Timestamp = time.parse().ok()?;
+        let time = Timestamp(u64::try_from(time.as_millisecond()).unwrap_or(0));
         let snapshot = Snapshot { id: id.parse().ok()?, time, pause: Duration::ZERO };
         Some(Listed { host: hostname, snapshot, long_id: id, tags: Tags::decode(&tags.unwrap_or_default()) })
     };
@@ -110,6 +111,17 @@ mod tests {
         ] {
             assert_eq!(reason(stderr), why);
         }
+    }
+
+    #[test]
+    fn a_time_that_cannot_be_read_does_not_make_its_snapshot_the_oldest() {
+        let time_of = |time: &str| {
+            let all = listed(format!(r#"[{{"id": "0123abcd", "time": "{time}"}}]"#).as_bytes())?;
+            Some(all[0].snapshot.time)
+        };
+        assert_eq!(time_of("1970-01-01T01:00:02.5+01:00"), Some(Timestamp(2_500)));
+        assert_eq!(time_of("1969-12-31T00:00:00Z"), Some(Timestamp(0)));
+        assert_eq!(time_of("yesterday"), None);
     }
 
     #[test]
