@@ -206,7 +206,7 @@ check_step() {
     fi
     [ "$level" -le $((from + 1)) ] ||
         fail "feature level $from to $level would skip a release: go through each release in turn without downtime," \
-            "or upgrade all managers together by hand and then the workers at once, with 'install.sh --skip-releases'"
+            "or upgrade all managers together yourself, and then the workers at once, with 'install.sh --skip-releases'"
 }
 
 # A policy-rc.d may keep apt from restarting the daemon, and a changed unit may run another program.

@@ -83,7 +83,7 @@ fn skipped_release(level: u32, next: u32) -> Option<String> {
     let way = if level < Level::V0_5.0 && next > Level::V0_5.0 {
         "go through each release in turn up to 0.5, with that release's client"
     } else {
-        "go through each release in turn without downtime, or upgrade all managers together by hand and then the workers \
+        "go through each release in turn without downtime, or upgrade all managers together yourself, and then the workers \
          at once, with 'install.sh --skip-releases'"
     };
     Some(format!(
