@@ -39,7 +39,7 @@ fn main() -> io::Result<()> {
     if env::var("CARGO_CFG_TARGET_OS").is_ok_and(|os| os == "linux") {
         println!("cargo::rustc-link-arg-bin=shoal-supervisor=-no-pie");
         // The tests start a debug build thousands of times, and those pointers would be more than half of each start.
-        if env::var_os("CARGO_CFG_DEBUG_ASSERTIONS").is_some() {
+        if env::var("OPT_LEVEL").is_ok_and(|level| level == "0") {
             println!("cargo::rustc-link-arg-bin=shoal=-no-pie");
         }
     }

@@ -2,7 +2,7 @@
 
 use hickory_proto::{
     ProtoError,
-    op::{Edns, EmitAndCount, MessageType, Metadata, OpCode, Query, ResponseCode, emit_message_parts},
+    op::{Edns, EmitAndCount, Metadata, Query, ResponseCode, emit_message_parts},
     rr::{
         DNSClass, Name, RecordType,
         rdata::{A, AAAA, SOA, SRV},
@@ -176,7 +176,6 @@ impl Addressee<'_> {
 
 /// A `SERVFAIL` reply to a query that could not be forwarded.
 pub(crate) fn server_failure(metadata: &Metadata, question: &Query, edns: Option<&Edns>) -> Option<Vec<u8>> {
-    debug_assert!(metadata.message_type == MessageType::Query && metadata.op_code == OpCode::Query);
     let to = Addressee { metadata: *metadata, question: Some(question), edns, transport: Transport::Udp };
     to.reply(ResponseCode::ServFail, &Body::default())
 }

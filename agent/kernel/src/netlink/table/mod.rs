@@ -110,8 +110,8 @@ struct Table<'a> {
 
 impl Table<'_> {
     fn message(&self, kind: u16, flags: u16, fill: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
-        let mut body = vec![self.family, 0, 0, 0];
-        debug_assert_eq!(body.len(), NFGEN);
+        let header: [u8; NFGEN] = [self.family, 0, 0, 0];
+        let mut body = header.to_vec();
         // NFTA_{TABLE_NAME,CHAIN_TABLE,RULE_TABLE,SET_TABLE,SET_ELEM_LIST_TABLE}
         string(&mut body, 1, self.name);
         fill(&mut body);
