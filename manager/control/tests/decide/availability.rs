@@ -1,7 +1,7 @@
 //! The laws of availability, in a deterministic simulation of the real state and leader with modelled hosts.
 //!
-//! A history mixes the commands of an operator with faults, one second at a time. `laws`, `clients`, `alone`, `overlay` and
-//! `milder` have what must hold.
+//! A history mixes the commands of an operator with faults, one second at a time. `laws`, `clients`, `alone`, `overlay`,
+//! `milder` and `unnoticed` have what must hold.
 //! `SHOAL_TEST_HISTORIES` sets the number of histories, and `SHOAL_TEST_FIRST_SEED` the first one.
 
 mod address;
@@ -13,6 +13,7 @@ mod laws;
 mod milder;
 mod operator;
 mod overlay;
+mod unnoticed;
 mod ways;
 
 use std::{
@@ -59,6 +60,7 @@ enum Planted {
     DirectoriesHoldNoData,
     LeaderNeverPrepares,
     LeaderForgetsWhereSlotsFailed,
+    LeaderHasNoDeadlines,
     LeaderIgnoresBrokenPaths,
     LeaderKeepsUnhealthyTasks,
     LeaderNeverMovesAddresses,
@@ -188,6 +190,7 @@ impl World {
             }
         }
         self.ledger.has_recovered(&self.lab.state, self.lab.now)?;
+        self.hang_unnoticed()?;
         if self.random.below(4) == 0 {
             self.lose_an_answer()?;
         }
@@ -246,6 +249,9 @@ impl World {
         let nodes = self.liveness.verdicts(&self.lab.state, self.steady());
         let verdicts = (!nodes.is_empty()).then_some(Command::SetLiveness { nodes });
         let mut overdue = self.deadlines.overdue(&self.lab.state, self.lab.state.applied, self.steady());
+        if self.planted == Some(Planted::LeaderHasNoDeadlines) {
+            overdue.clear();
+        }
         if self.clock.is_multiple_of(deadlines::PERIOD.as_secs()) {
             overdue.extend(self.leases.adapt(&self.lab.state));
         }
@@ -402,6 +408,7 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law H", Planted::HostsConfirmUnseenSubnets, 1),
         ("law I", Planted::HostsTrustOnlyTheLog, 100),
         ("law I", Planted::StuckLeaderCountsAsManager, 93),
+        ("law K", Planted::LeaderHasNoDeadlines, 0),
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
         let seed = (first_seed..first_seed + 2_000).find(|seed| is_caught(*seed));
