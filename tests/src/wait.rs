@@ -12,7 +12,8 @@ use anyhow::Context as _;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_millis(500);
 
-/// Calls `attempt` until it succeeds, and returns its result. After the timeout, returns the last error.
+/// Calls `attempt` until it succeeds, and returns its result. Returns the error of the first attempt that begins after the
+/// timeout: a slow attempt reports what it saw at its beginning.
 pub fn eventually<T>(
     what: &str,
     timeout: Duration,
@@ -20,9 +21,10 @@ pub fn eventually<T>(
 ) -> anyhow::Result<T> {
     let (begin, mut pause) = (Instant::now(), FIRST_PAUSE);
     loop {
+        let is_last = begin.elapsed() >= timeout;
         match attempt() {
             Ok(found) => return Ok(found),
-            Err(e) if begin.elapsed() >= timeout => {
+            Err(e) if is_last => {
                 return Err(e).with_context(|| format!("timed out after {timeout:?} waiting for: {what}"));
             }
             Err(_) => thread::sleep(pause),
@@ -44,6 +46,20 @@ mod tests {
             Ok(attempts)
         });
         assert_eq!(found.unwrap(), 3);
+    }
+
+    #[test]
+    fn an_attempt_that_outlasts_the_timeout_is_not_the_last() {
+        let (timeout, mut attempts) = (Duration::from_secs(1), 0);
+        let found = eventually("two", timeout, || {
+            attempts += 1;
+            if attempts == 1 {
+                thread::sleep(timeout);
+                anyhow::bail!("not yet");
+            }
+            Ok(attempts)
+        });
+        assert_eq!(found.unwrap(), 2);
     }
 
     #[test]
