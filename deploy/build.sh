@@ -10,9 +10,10 @@ built=$(cd "$deps_repo" && realpath -m "${CARGO_TARGET_DIR:-target}")/quick
 # cargo compiles the dependencies again for another selection of packages, because their features differ.
 selected=(--workspace)
 
-# in_build SUBCOMMAND ARGUMENT…: runs cargo with the build's profile and packages.
+# in_build SUBCOMMAND ARGUMENT…: runs cargo with the build's profile and packages. The compiler allocates with jemalloc, and
+# needs less time with huge pages.
 in_build() {
-    env -C "$deps_repo" cargo "$1" --locked --profile quick "${selected[@]}" "${@:2}"
+    env -C "$deps_repo" MALLOC_CONF=thp:always,metadata_thp:always cargo "$1" --locked --profile quick "${selected[@]}" "${@:2}"
 }
 
 # Builds `shoal` and its supervisor. The small example makes cargo turn on the features that dev-dependencies ask for, so that

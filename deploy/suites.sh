@@ -44,7 +44,7 @@ with_suites() {
         }
         END {
             for (row = 1; row <= rows; row++) {
-                if (suite[row] !~ /^(quick|short|long|rest)$/) problem = "there is no suite " suite[row]
+                if (suite[row] !~ /^(quick|short|long|pure|rest)$/) problem = "there is no suite " suite[row]
                 else if ((selected == "--workspace" || has_tests[package[row]]) && !is_used[row]) problem = package[row] " has no test " start[row]
                 else continue
                 print "suites: " problem >"/dev/stderr"

@@ -16,10 +16,10 @@ cd "$(dirname "$0")/.." || exit
 usage() { sed -n '2,8s/^# //p' deploy/test.sh; }
 
 # The suites of tests/suites.txt that run, the groups of deps.sh that they need, and a filterset that narrows them.
-suites="quick short long rest" tools="lab test" filter='all()'
+suites="quick short long pure rest" tools="lab test" filter='all()'
 case ${1:-} in
     '') mode=short suites="quick short" tools="lab short" ;;
-    --quick) mode=quick suites="quick long" tools= ;;
+    --quick) mode=quick suites="quick long pure" tools= ;;
     --rest) mode=rest suites="long rest" ;;
     --full) mode=full suites="$suites slow" ;;
     --changed) mode=changed ;;
@@ -58,8 +58,9 @@ deps build || exit 1
 
 work=$(mktemp -d)
 output=$work/output
-linter=
-trap '[ -z "$linter" ] || kill -- -"$linter"; rm -rf "$work"' EXIT
+# The process group of each step that runs beside the others.
+declare -A beside=()
+trap 'for group in "${beside[@]}"; do kill -- -"$group" 2>/dev/null; done; rm -rf "$work"' EXIT
 # A test that cannot run on this machine adds a line to this file.
 export SHOAL_TEST_SKIPPED=$work/skipped
 touch "$output" "$SHOAL_TEST_SKIPPED" "$work/tests" "$work/began"
@@ -109,17 +110,19 @@ tests() {
 
 # Tests of clusters mostly wait, and these checks only compute. So they get the time that the tests leave. The kernel
 # shares the processors among sessions before it looks at the priority of a process (sched(7), "autogroup").
-start_lint() {
-    setsid sh -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec chrt --idle 0 "$@"' sh deploy/lint.sh "$@" \
-        </dev/null >"$work/lint" 2>&1 &
-    linter=$!
+# start_beside NAME COMMAND…
+start_beside() {
+    setsid sh -c '{ echo 19 >/proc/self/autogroup; } 2>/dev/null; exec chrt --idle 0 "$@"' sh "${@:2}" \
+        </dev/null >"$work/$1" 2>&1 &
+    beside[$1]=$!
 }
 
-linted() {
+# Waits for a command of `start_beside`, and prints its output.
+await() {
     local status=0
-    wait "$linter" || status=$?
-    linter=
-    tee -a "$output" <"$work/lint"
+    wait "${beside[$1]}" || status=$?
+    unset "beside[$1]"
+    grep -v '^PASS ' "$work/$1" | tee -a "$output"
     return $status
 }
 
@@ -173,7 +176,7 @@ left_out() {
     [ ${#missing[@]} -eq 0 ] || echo "== left out: $(tests_in "${missing[@]}" | wc -l) tests that need root; run this again as root"
     ! is quick || echo "== left out: $(tests_in short rest | wc -l) tests that need root; run ./deploy/test.sh, and then with --rest"
     ! is short ||
-        echo "== left out: $(tests_in long rest | wc -l) longer tests, lint and three virtual machines; run ./deploy/test.sh --rest as root"
+        echo "== left out: $(tests_in long pure rest | wc -l) longer tests, lint and three virtual machines; run ./deploy/test.sh --rest as root"
     ! is quick short rest ||
         echo "== left out: $(tests_in slow | wc -l) slow tests, the long simulation and others' newer programs; run ./deploy/test.sh --full as root"
 }
@@ -187,7 +190,15 @@ step build build
 build_status=$?
 step deps fetched || exit 1
 [ -z "$tools" ] || before=$(belongings)
-if is full; then start_lint --full; elif ! is short quick; then start_lint "${selected[@]}"; fi
+if is full; then start_beside lint deploy/lint.sh --full; elif ! is short quick; then start_beside lint deploy/lint.sh "${selected[@]}"; fi
+if is rest && [ $build_status -eq 0 ]; then
+    tests_in pure >"$work/pure-tests"
+    # shellcheck disable=SC2016 # for the inner shell
+    start_beside pure bash -c '. deploy/suites.sh; test_timeout_s=7200; plain_tests 2 <"$0"' "$work/pure-tests"
+    # Its build waits for lint's, or it could take cargo's lock before nextest has had it.
+    # shellcheck disable=SC2016
+    start_beside simulation sh -c 'tail --pid="$0" -f /dev/null; exec tests/scripts/simulate.sh --short' "${beside[lint]}"
+fi
 if [ $build_status -eq 0 ]; then step tests tests; else skip tests "the build has failed"; fi
 if is rest full; then
     step_with vagrant vagrant env -C deploy/vagrant VAGRANT_HOME="$PWD/target/vagrant" \
@@ -203,14 +214,13 @@ if is rest full || changed '^(Cargo\.lock|deny\.toml)'; then step_with micromamb
 if is rest full || changed '^cli/src/ui/|\.py$'; then step_with micromamba page deploy/lint-page.sh; fi
 if is rest full || changed '^\.github/'; then step_with micromamba workflows deploy/lint-workflows.sh; fi
 
-[ -z "$linter" ] || step lint linted
+for name in lint pure simulation; do [ -z "${beside[$name]:-}" ] || step $name await $name; done
 # The simulation has a build of its own, and uses all cores.
 if is full || changed '^manager/(raft|state)/'; then step simulation counted tests/scripts/simulate.sh --check; fi
-! is rest || step simulation tests/scripts/simulate.sh --short
 [ -z "$tools" ] || step left left
 
 is short quick || slowest
-echo "== the time of each step$(is short quick || echo "; lint runs beside the tests, so only its rest counts")"
+echo "== the time of each step$(is short quick || echo "; of those that run beside the tests, only the rest counts")"
 printf '%s\n' "${step_times[@]}"
 left_out
 grep '^FAIL  ' "$output"

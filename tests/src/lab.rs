@@ -365,9 +365,12 @@ fn run(nobody: Option<&Nobody>, program: &Path, args: impl IntoIterator<Item = O
     let args: Vec<OsString> = args.into_iter().collect();
     let words = [program.as_os_str()].into_iter().chain(args.iter().map(OsString::as_os_str));
     let command = words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" ");
-    let mut shell = nobody.map_or_else(|| Command::new("env"), Nobody::command);
-    let ended = shell
-        .arg("timeout")
+    let mut timeout = Command::new("timeout");
+    if let Some(nobody) = nobody {
+        timeout = nobody.command();
+        timeout.arg("timeout");
+    }
+    let ended = timeout
         .arg(format!("--kill-after={}", TERMINATION_TIMEOUT.as_secs()))
         .arg(COMMAND_TIMEOUT.as_secs().to_string())
         .arg(program)
