@@ -60,7 +60,7 @@ work=$(mktemp -d)
 output=$work/output
 # The process group of each step that runs beside the others.
 declare -A beside=()
-trap 'for group in "${beside[@]}"; do kill -- -"$group" 2>/dev/null; done; rm -rf "$work"' EXIT
+trap '[ ${#beside[@]} -eq 0 ] || kill -- "${beside[@]/#/-}" 2>/dev/null; rm -rf "$work"' EXIT
 # A test that cannot run on this machine adds a line to this file.
 export SHOAL_TEST_SKIPPED=$work/skipped
 touch "$output" "$SHOAL_TEST_SKIPPED" "$work/tests" "$work/began"
