@@ -408,7 +408,7 @@ fn slow_each_law_catches_a_planted_fault() {
         ("law H", Planted::HostsConfirmUnseenSubnets, 1),
         ("law I", Planted::HostsTrustOnlyTheLog, 100),
         ("law I", Planted::StuckLeaderCountsAsManager, 93),
-        ("law K", Planted::LeaderHasNoDeadlines, 0),
+        ("law K", Planted::LeaderHasNoDeadlines, 4),
     ] {
         let is_caught = |seed| World::new(seed, Some(planted), false).live().is_err_and(|why| why.starts_with(law));
         let seed = (first_seed..first_seed + 2_000).find(|seed| is_caught(*seed));
