@@ -11,10 +11,10 @@ use std::{
 };
 
 /// The sources with which the connections of a host's own programs and of routes enter a sandbox, where they get the gateway's
-/// address. The host's end of the uplink cannot serve, because other networks' containers come from there too. No network
-/// has VNI 0.
+/// address. The host's end of the uplink cannot serve, because other networks' containers come from there too. They are far from
+/// the subnets that users choose in these blocks, and the host forwards no packet from them to a sandbox.
 pub(crate) const OWN_PROGRAMS: [IpAddr; 2] =
-    [IpAddr::V4(Ipv4Addr::from_bits(TRANSIT4.to_bits() + 1)), IpAddr::V6(Ipv6Addr::from_bits(TRANSIT6.to_bits() + 1))];
+    [IpAddr::V4(Ipv4Addr::new(247, 255, 255, 253)), IpAddr::V6(Ipv6Addr::from_bits(TRANSIT6.to_bits() + 1))];
 
 /// The pair of addresses between a sandbox and its host. They never leave the host, so they come from blocks that no
 /// other network uses: 240.0.0.0/4 (RFC 1112 §4, reserved; Linux routes it), and a ULA prefix of our own. They are

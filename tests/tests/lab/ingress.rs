@@ -86,6 +86,20 @@ fn only_a_program_of_the_host_comes_from_the_gateway(lab: &Lab) -> anyhow::Resul
     let fetch = "run --rm --network strangers page wget -qO- http://172.31.0.101:8080/cgi-bin/client";
     let client = lab.shoal("w1", fetch.split(' '))?.success()?;
     ensure!(client.contains("240."), "a container of another network is seen as {client}");
+    // The programs of a host enter an overlay from 247.255.255.253.
+    lab.shoal("w1", "network create --subnet 247.255.255.248/29 forged".split(' '))?.success()?;
+    for (ip, expected) in [("247.255.255.253", ""), ("247.255.255.252", "247.255.255.252")] {
+        let fetch = "timeout 3 wget -qO- http://172.31.0.101:8080/cgi-bin/client; true";
+        let run = ["run", "--rm", "--network", "forged", "--ip", ip, "page", "sh", "-c", fetch];
+        let client = lab.shoal("w1", run)?.success()?;
+        ensure!(client.trim() == expected, "{ip} is seen as {client}");
+    }
+    lab.shoal("w1", ["network", "rm", "forged"])?.success()?;
+    lab.shoal("m1", "network create -d overlay --attachable --subnet 240.0.0.0/24 reserved".split(' '))?.success()?;
+    lab.shoal("m1", "run -d --name reserved --network reserved -p 8079:80 page serve".split(' '))?.success()?;
+    let client = answers(lab, "m1", "http://127.0.0.1:8079/cgi-bin/client")?;
+    ensure!(client == "240.0.0.1", "on an overlay in 240.0.0.0/4, the host is seen as {client}");
+    lab.shoal("m1", ["rm", "-f", "reserved"])?.success()?;
     Ok(())
 }
 

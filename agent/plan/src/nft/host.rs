@@ -277,6 +277,10 @@ fn forward(of: &HostRules) -> Vec<Rule> {
         rules.extend(about(bridges(), |these| forged(Interface::OneOf(these))));
         rules.extend(vxlan.overlays.then(|| forged(uplinks())));
     }
+    // Only this host's last translation may give a packet the source that a sandbox shows as its gateway.
+    if of.has_overlays() && of.publishes() {
+        rules.extend(OWN_PROGRAMS.map(|own| rule([Match::From([own].into()), Match::Out(uplinks())], Action::Drop)));
+    }
     if is_stateful {
         rules.push(rule([Match::UnderWay], Action::Accept));
         // A container must not use the host's address on its overlay as a gateway.
@@ -329,7 +333,7 @@ fn post(of: &HostRules) -> Vec<Rule> {
     if !of.route_entrances.is_empty() {
         let [own, _] = OWN_PROGRAMS;
         let entrances = Match::ToOneOf(BTreeSet::clone(&of.route_entrances));
-        rules.push(rule([Match::Translated, entrances], Action::TranslateSource(own)));
+        rules.push(rule([Match::Translated, Match::Tcp, entrances], Action::TranslateSource(own)));
     }
     rules.extend(of.detours.iter().map(|(subnet, to)| {
         let from = (subnet.prefix_len() > 0).then_some(Match::FromNet(*subnet));

@@ -93,6 +93,18 @@ fn an_ipv6_client_of_an_ipv4_task_does_not_look_private(lab: &Lab) -> anyhow::Re
     shoal("service rm echo").map(drop)
 }
 
+/// Between a host and its overlay, a route has the number of its port plus 2^15. Only the route comes from the gateway.
+fn a_udp_port_with_the_number_of_a_route_shows_its_client(lab: &Lab) -> anyhow::Result<()> {
+    let shoal = |line: &str| lab.shoal("m1", line.split(' '))?.success();
+    let routed = 7 + (1 << 15);
+    let ports = format!("-p 0.0.0.0:7000:7/udp --route echo.test:{routed} --constraint node.hostname==w4");
+    shoal(&format!("service create --name echo --network clear {ports} page serve {routed}"))?;
+    let task = tasks(lab, "echo")?[0]["ID"].as_str().context("an id")?.to_owned();
+    lab.inside("w4", &task, ["sh", "-c", "perl -e \"$0\" >/dev/null 2>&1 &", ECHO])?.success()?;
+    sees_the_client(lab, &addresses(104)[0], "udp", 100)?;
+    shoal("service rm echo").map(drop)
+}
+
 #[test]
 fn a_client_keeps_its_address_through_every_host() -> anyhow::Result<()> {
     in_lab(Shape { managers: 1, workers: 5 }, |lab| {
@@ -136,6 +148,7 @@ fn a_client_keeps_its_address_through_every_host() -> anyhow::Result<()> {
             shoal("service rm echo")?;
         }
         an_ipv6_client_of_an_ipv4_task_does_not_look_private(lab)?;
+        a_udp_port_with_the_number_of_a_route_shows_its_client(lab)?;
         eventually("nothing of the routing mesh is left", SETTLE_TIMEOUT, || {
             let left = lab.exec("w4", ["sh", "-c", "ip rule; ip -6 rule; ip link"])?.success()?;
             ensure!(!left.contains("fwmark") && !left.contains("shxfff"), "{left}");
