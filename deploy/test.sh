@@ -193,8 +193,10 @@ step deps fetched || exit 1
 if is full; then start_beside lint deploy/lint.sh --full; elif ! is short quick; then start_beside lint deploy/lint.sh "${selected[@]}"; fi
 if is rest && [ $build_status -eq 0 ]; then
     tests_in pure >"$work/pure-tests"
+    # They may wait long for a processor, so the usual limit is one of processor time.
     # shellcheck disable=SC2016 # for the inner shell
-    start_beside pure bash -c '. deploy/suites.sh; test_timeout_s=7200; plain_tests 2 <"$0"' "$work/pure-tests"
+    start_beside pure bash -c '. deploy/suites.sh; ulimit -t $test_timeout_s; test_timeout_s=3600; plain_tests 2 <"$0"' \
+        "$work/pure-tests"
     # Its build waits for lint's, or it could take cargo's lock before nextest has had it.
     # shellcheck disable=SC2016
     start_beside simulation sh -c 'tail --pid="$0" -f /dev/null; exec tests/scripts/simulate.sh --short' "${beside[lint]}"
