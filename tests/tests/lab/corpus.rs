@@ -103,6 +103,7 @@ pub(super) fn files(dir: &Path, name: &str) -> Vec<String> {
 /// Deploys a file. What is external to it is created first.
 pub(super) fn deploy(lab: &Lab, dir: &Path, name: &str) -> anyhow::Result<Output> {
     let missing = Regex::new("there is no (network|secret|config) ([^\\s;:,]+)")?;
+    let missing_volume = Regex::new("external.*?'shoal (volume) create ([^']+)'")?;
     let shoal = shoal_tests::built()?;
     let files = files(dir, name).join(" -c ");
     let line = format!("cd \"$0\" && \"$1\" stack deploy -c {files} --resolve-image never --detach {name}");
@@ -111,11 +112,14 @@ pub(super) fn deploy(lab: &Lab, dir: &Path, name: &str) -> anyhow::Result<Output
     let words: Vec<String> = words.chain(paths).collect();
     loop {
         let said = lab.exec("m1", &words)?;
-        let Some(found) = missing.captures(&said.stderr) else { return Ok(said) };
+        let Some(found) = missing.captures(&said.stderr).or_else(|| missing_volume.captures(&said.stderr)) else {
+            return Ok(said);
+        };
         match &found[1] {
             "network" => {
                 lab.shoal("m1", ["network", "create", "-d", "overlay", "--attachable", &found[2]])?.success()?
             }
+            "volume" => lab.shoal("m1", ["volume", "create", &found[2]])?.success()?,
             kind => {
                 lab.shoal("m1", [kind, "create", &found[2], &dir.join("empty.yaml").to_string_lossy()])?.success()?
             }
