@@ -31,8 +31,8 @@ pub(super) const DEPLOYED: &str = "
     database-cluster decimal-modes default-external edge-proxy edge-proxy-hash edge-proxy-hash-single
     environment-from-caller extends generic-resources ha-postgres host-network host-ports include ipv6 jobs links
     macvlan mail monitoring names-in-upper-case object-store override platform-anchors profile-needed profiles
-    quoted-variables range-of-ports replica-set search-nodes secrets-many two-documents vault versioned-configs
-    voting";
+    quoted-variables range-of-ports replica-set search-nodes secrets-many shared-namespaces two-documents vault
+    versioned-configs voting";
 
 /// Copies the stack files, and creates what they name.
 pub(super) fn copy(to: &Path) -> anyhow::Result<()> {
