@@ -16,8 +16,10 @@ impl World {
     /// In a copy of this world, one host hangs, and the operator scales the stateless service up or down.
     pub(super) fn hang_unnoticed(&self) -> Result<(), String> {
         let mut world = self.fork();
-        let web = self.lab.state.services.named("web").filter(|it| it.spec.placement.replace_after.is_none());
-        let Some(web) = web.filter(|_| world.random.below(3) == 0) else { return Ok(()) };
+        let Some(web) = self.lab.state.services.named("web") else { return Ok(()) };
+        if web.spec.placement.replace_after.is_some() || world.random.below(3) != 0 {
+            return Ok(());
+        }
         let index = world.random.below(world.hosts.len());
         let host = &mut world.hosts[index];
         // A host reports its stall some time after `hung_since`.
